@@ -50,7 +50,7 @@ async def measure(tree: Path) -> dict[str, float]:
             "node, until ready": process_use(pid).cpu_s,
             "runner": sum(process_use(child).cpu_s for child in children_of(pid)),
         }
-        for words in (["status"], ["run", "-"], ["list"]):
+        for words in (["status"], ["run", "-"], ["executions", "list"]):
             costs[words[0]] = command_cpu_s(tree, *words, "--node", f"{node.host}:{node.port}")
         return costs
 

@@ -2,7 +2,6 @@
 
     main.py               the root command group, and the handling of all errors
     command_registry.py   finds the commands and imports them on demand
-    aliases.py            the old names of commands and options
     common/               shared options, exit statuses, file reading, and calls to a node
     ui/                   terminal output: tables, progress, JSON and hints
     single_file/          support for the single-file executable

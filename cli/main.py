@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import click
 
-from cli.aliases import COMMAND_ALIASES
 from cli.command_registry import CommandGroup, commands_by_section, load_command
 from cli.common import exits
 from cli.project.layout import find_project
@@ -159,12 +158,11 @@ def _report_output_error(error: OSError) -> int:
 
 def _preload(name: str, options: Sequence[str]) -> None:
     """Import the command that this process was started for, as cheaply as possible."""
-    path = COMMAND_ALIASES.get(name, name)
     with permanent_objects():
-        if path.partition(" ")[0] in _CLIENT_ONLY and "--local" not in options:
+        if name in _CLIENT_ONLY and "--local" not in options:
             import_aiohttp_without_ca_bundle()
-        if isinstance(load_command(path), CommandGroup) and options:
-            load_command(f"{path} {options[0]}")
+        if isinstance(load_command(name), CommandGroup) and options:
+            load_command(f"{name} {options[0]}")
 
 
 def _run(arguments: Sequence[str] | None) -> int:

@@ -180,7 +180,7 @@ async def measure(directory: Path, records: int, logged: int) -> list[tuple[str,
         rows.append(
             ("of that the command's start (status), s", (await timed(*cli, "audit", "status", *node))[0])
         )
-        await timed(*cli, "audit", "seal", *node)
+        await timed(*cli, "audit", "finalize", *node)
         while coordinator.singleton(AuditLog).segments.unarchived:
             await asyncio.sleep(1)
         took, proof = await timed(*cli, "audit", "prove", str(records // 2), *node)

@@ -136,7 +136,16 @@ async def _replay(node: Node, changed: Path, count: int) -> ReplayResult:
     before_s, node_before_s, memory = used_s(), _cpu_s(node.pids[0]), (0, 0)
     with tempfile.TemporaryFile() as output:
         command = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "cli.main", "replay", "--node", f"{node.host}:{node.port}", "--json"),
+            *(
+                sys.executable,
+                "-m",
+                "cli.main",
+                "debug",
+                "replay",
+                "--node",
+                f"{node.host}:{node.port}",
+                "--json",
+            ),
             *("--last", str(count), "--with", str(changed), *(f"--load={each}" for each in MODULES)),
             cwd=ROOT,
             stdout=output,

@@ -41,7 +41,7 @@ def program_and_folder(tree: Path | None = None) -> tuple[tuple[str, ...], Path 
     if file is None:
         return (sys.executable, "-m", "cli.main"), tree
     if tree is not None:
-        return (str(file), "python", "-m", "cli.main"), tree
+        return (str(file), "self", "python", "-m", "cli.main"), tree
     return (str(file),), _steps_only()
 
 
@@ -75,7 +75,9 @@ def built_file(folder: Path) -> Path:
 
 @cache
 def _about(file: Path) -> Any:
-    return json.loads(subprocess.run([file, "version", "--json"], stdout=subprocess.PIPE, check=True).stdout)
+    return json.loads(
+        subprocess.run([file, "self", "version", "--json"], stdout=subprocess.PIPE, check=True).stdout
+    )
 
 
 @cache

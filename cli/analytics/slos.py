@@ -73,7 +73,9 @@ def span_text(seconds: float) -> str:
     return f"{seconds * 1000:.12g}ms" if seconds < 1 else f"{seconds:.12g}s"
 
 
-slo_command = CommandGroup("slos", help="Manage workflow SLOs, with their error budgets and burn rates.")
+slo_command = CommandGroup(
+    "slos", help="Manage workflow SLOs, with their error budgets and burn rates.", default_verb="list"
+)
 
 
 @slo_command.command("list")

@@ -13,7 +13,6 @@ from typing import Any, Final
 
 import click
 
-from cli.aliases import OldValue
 from node.language.request_times import duration_s, parse_absolute_time, parse_time
 
 SINCE_HELP: Final = "Start of the period: a date (2027-01-04), a time, or a duration ago (2h)."
@@ -45,7 +44,7 @@ def resolve_delay(value: str) -> str:
 
 def to_day(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     """Return the UTC day of `--since`, or the last day before `--before`, for a report that covers whole days."""
-    if value is None or isinstance(value, OldValue):
+    if value is None:
         return value
     ago = _time_ago(value)
     try:
@@ -62,7 +61,7 @@ def to_day(context: click.Context, parameter: click.Parameter, value: str | None
 
 def to_absolute(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     """Replace a duration ago by its time. The node parses any other value, in the schedule's time zone."""
-    moment = None if value is None or isinstance(value, OldValue) else _time_ago(value)
+    moment = None if value is None else _time_ago(value)
     return moment.isoformat(timespec="seconds") if moment else value
 
 
@@ -70,8 +69,6 @@ def last_moment_before(before: str, zone: str) -> str:
     """Return the last millisecond of a period that ends at `before`, a date or time in this time zone."""
     from node.language.v2.expressions.time_zones import zone_of
 
-    if isinstance(before, OldValue):
-        return before
     try:
         end = parse_absolute_time(before, zone_of(zone)).astimezone(UTC)
         return (end - timedelta(milliseconds=1)).isoformat()
@@ -92,7 +89,7 @@ def period_option(
 ) -> Callable[[Any], Any]:
     """Return a decorator that adds `--since` or `--before`, and passes it to the command as `parameter`."""
     defaults: dict[str, Any] = {"metavar": "TIME", "help": SINCE_HELP if name == "--since" else BEFORE_HELP}
-    return click.option(name, parameter, type=click.UNPROCESSED, callback=callback, **defaults | settings)
+    return click.option(name, parameter, callback=callback, **defaults | settings)
 
 
 since_option = period_option("--since", "since", to_unix_time)

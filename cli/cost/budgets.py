@@ -68,7 +68,9 @@ def _priority(context: click.Context, parameter: click.Parameter, text: str | No
     return int(text)
 
 
-group = CommandGroup("budgets", help="List, set or delete the budgets of tenants and workflows.")
+group = CommandGroup(
+    "budgets", help="List, set or delete the budgets of tenants and workflows.", default_verb="list"
+)
 
 
 @group.command("set")
@@ -98,7 +100,6 @@ group = CommandGroup("budgets", help="List, set or delete the budgets of tenants
     type=click.Choice(["day", "month"]),
     help="Budget to use if there is a daily and a monthly one.",
 )
-@click.option("--remove", is_flag=True, hidden=True)
 @change_request_options
 @node_option
 @json_option
@@ -108,7 +109,6 @@ def budget_command(
     month: str | None,
     day: str | None,
     period: str | None,
-    remove: bool,
     addresses: list[str],
     as_json: bool,
     **terms: Any,
@@ -125,14 +125,9 @@ def budget_command(
     """
     amounts = {name: amount for name, amount in (("day", day), ("month", month)) if amount is not None}
     named = {name: None if value == _NONE else value for name, value in terms.items() if value is not None}
-    if remove and (amounts or named):
-        raise click.UsageError("--remove cannot be combined with the budget's settings")
     if period and amounts:
         raise click.UsageError("--period cannot be used with --day or --month, which already name the period")
-    if workflow == "" or ":" in tenant:
-        raise click.UsageError(
-            "give a tenant, and any workflow with --workflow: cost budgets set shop --workflow order"
-        )
+    _check_scope(tenant, workflow)
     if amounts:
         budgets = [
             _put(addresses, tenant, name, workflow, {"amount": amount, **named})
@@ -140,15 +135,8 @@ def budget_command(
         ]
     else:
         budgets = _existing(addresses, tenant, workflow, period)
-        if len(budgets) > 1 and (named or remove):
-            raise click.UsageError(
-                "there is a daily and a monthly budget; add --period day or --period month"
-            )
-        if remove:
-            _remove(addresses, budgets[0], as_json=as_json)
-            return
         if named:
-            budgets = [_put(addresses, tenant, budgets[0]["period"], workflow, named)]
+            budgets = [_put(addresses, tenant, _only_budget(budgets)["period"], workflow, named)]
     if as_json:
         print_json(cost.as_json(budgets))
     else:
@@ -166,15 +154,30 @@ def budget_command(
 @change_request_options
 @node_option
 @json_option
-def delete_command(**options: Any) -> None:
+def delete_command(
+    tenant: str, workflow: str | None, period: str | None, addresses: list[str], as_json: bool
+) -> None:
     """Delete a budget of TENANT. The executions that it blocks then continue.
 
     \b
     Example:
       thaiyyal-node cost budgets delete shop --period month
     """
-    assert budget_command.callback is not None
-    budget_command.callback(**options, month=None, day=None, remove=True)
+    _check_scope(tenant, workflow)
+    _remove(addresses, _only_budget(_existing(addresses, tenant, workflow, period)), as_json=as_json)
+
+
+def _check_scope(tenant: str, workflow: str | None) -> None:
+    if workflow == "" or ":" in tenant:
+        raise click.UsageError(
+            "give a tenant, and any workflow with --workflow: cost budgets set shop --workflow order"
+        )
+
+
+def _only_budget[T](budgets: Sequence[T]) -> T:
+    if len(budgets) > 1:
+        raise click.UsageError("there is a daily and a monthly budget; add --period day or --period month")
+    return budgets[0]
 
 
 @group.command("list")

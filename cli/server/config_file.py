@@ -18,15 +18,10 @@ from typing import Any, Final
 
 import click
 
-from cli.aliases import OPTION_ALIASES
 from cli.common import exits
 
 file_bytes_max: Final = 1024 * 1024
 _TABLE: Final = re.compile(r"\s*\[+\s*([\w.-]+)")
-OLD_KEYS: Final = {
-    alias.old[2:].replace("-", "_"): alias.new[2:].replace("-", "_") for alias in OPTION_ALIASES["start"]
-}
-"""Maps the old key of each renamed setting to its current key."""
 
 
 class ConfigInvalid(click.ClickException):
@@ -66,14 +61,11 @@ def read_config_file(path: Path, options: Mapping[str, click.Option], *, table: 
             raise ConfigInvalid(f"{path}:{_line_of(text, table)}: `{table}` must be a table: [{table}]")
     values: dict[str, Any] = {}
     lines = {}
-    for written, value in document.items():
-        key = OLD_KEYS.get(written, written)
-        lines[key] = _line_of(text, written, table)
+    for key, value in document.items():
+        lines[key] = _line_of(text, key, table)
         try:
             if key not in options:
                 raise ValueError(f"unknown setting `{key}`; {_suggestion(key, options)}")
-            if key in values:
-                raise ValueError(f"`{key}` is also set under its old name; set only `{key}`")
             _check_not_misplaced(key, value, options)
             values[key] = _to_option_value(options[key], value, path.parent)
         except ValueError as error:

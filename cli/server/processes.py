@@ -39,10 +39,10 @@ def node_environment(token: str | None) -> dict[str, str]:
 
     The join token goes here, because `ps` shows command lines to every user.
     """
-    from cli.server.settings import CONFIG_VARIABLE, NO_FILE, variables_of
+    from cli.server.settings import CONFIG_VARIABLE, NO_FILE, variable_of
     from cli.server.start_options import start_settings
 
-    settings = {name for key in start_settings.settings() for name in variables_of(key)}
+    settings = set(map(variable_of, start_settings.settings()))
     environment = {name: value for name, value in os.environ.items() if name not in settings}
     environment[CONFIG_VARIABLE] = NO_FILE
     root = str(Path(__file__).parents[2])

@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from cli.server.settings import ConfiguredCommand, arguments_of, settings_of, variables_of
+from cli.server.settings import ConfiguredCommand, arguments_of, settings_of, variable_of
 
 log = logging.getLogger(__name__)
 
@@ -71,7 +71,7 @@ def warn_of_unknown_variables(command: ConfiguredCommand, environment: Mapping[s
 
     Other `THAIYYAL_` variables may be meant for other programs, and cause no warning.
     """
-    known = [name for key in command.settings() for name in variables_of(key)]
+    known = [variable_of(key) for key in command.settings()]
     names = [name.removeprefix("THAIYYAL_") for name in known]
     for name in sorted(environment):
         if not name.startswith("THAIYYAL_") or name in known:

@@ -16,8 +16,7 @@ from typing import Any, ClassVar, Final
 import click
 from click.core import ParameterSource
 
-from cli.aliases import OPTION_ALIASES
-from cli.server.config_file import OLD_KEYS, ConfigFile, ConfigInvalid, key_of, read_config_file
+from cli.server.config_file import ConfigFile, ConfigInvalid, key_of, read_config_file
 
 CONFIG_VARIABLE: Final = "THAIYYAL_CONFIG"
 NO_FILE: Final = os.devnull
@@ -85,7 +84,7 @@ class ConfiguredCommand(click.Command):
     def __init__(self, *arguments: Any, **others: Any) -> None:
         super().__init__(*arguments, **others)
         for key, option in self.settings().items():
-            option.envvar = variables_of(key)
+            option.envvar = variable_of(key)
 
     def settings(self) -> dict[str, click.Option]:
         """Return the options by setting key, in the order that `--help` shows them."""
@@ -114,8 +113,6 @@ class ConfiguredCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments. If a value from a file or variable is invalid, name its source in the error."""
-        for alias in OPTION_ALIASES["start"]:  # `cluster config show` and reloads need the old names too.
-            args = [re.sub(rf"^{alias.old}(?==|$)", alias.new, word) for word in args]
         ctx.meta[_ARGUMENTS] = list(args)
         try:
             return super().parse_args(ctx, args)
@@ -133,11 +130,6 @@ def variable_of(key: str) -> str:
     `home` is the exception, because by convention `THAIYYAL_HOME` would be an installation directory.
     """
     return "THAIYYAL_HOME_REGION" if key == "home" else f"THAIYYAL_{key.upper()}"
-
-
-def variables_of(key: str) -> list[str]:
-    """Return a setting's environment variable, followed by its old names."""
-    return [variable_of(each) for each in (key, *(old for old, new in OLD_KEYS.items() if new == key))]
 
 
 def hide_password(text: str) -> str:
@@ -204,7 +196,7 @@ def _origin(context: click.Context, option: click.Option) -> str:
     if source is ParameterSource.COMMANDLINE:
         return option.opts[0]
     if source is ParameterSource.ENVIRONMENT:
-        return next(filter(os.environ.get, variables_of(key_of(option))), variable_of(key_of(option)))
+        return variable_of(key_of(option))
     file = file_of(context)
     if source is ParameterSource.DEFAULT_MAP and file is not None:
         return file.location(key_of(option))

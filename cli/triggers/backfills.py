@@ -8,7 +8,6 @@ from typing import Any, Final
 
 import click
 
-from cli.aliases import OldValue
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
@@ -65,10 +64,7 @@ def backfill_command(
       thaiyyal-node schedules backfills create nightly \\
         --since 2026-12-01 --before 2027-01-01
     """
-    if not isinstance(end, OldValue):
-        end = last_moment_before(
-            end, call_with_advice(addresses, lambda client: client.schedules.get(name)).zone
-        )
+    end = last_moment_before(end, call_with_advice(addresses, lambda client: client.schedules.get(name)).zone)
 
     def request_backfill(*, dry_run: bool) -> Backfill:
         return call_with_advice(

@@ -8,12 +8,10 @@ import shlex
 import shutil
 import sys
 from collections.abc import Sequence
-from itertools import chain
 from typing import Final
 
 import click
 
-from cli.aliases import OPTION_ALIASES
 from node.system.interpreter import single_file
 
 ARGUMENTS_KEY: Final = "cli.ui.hints.typed"
@@ -86,13 +84,12 @@ def _with_node(text: str, addresses: Sequence[str] | None) -> str:
 
 def repeat_command_with(option: str, value: str) -> str:
     """Return the current command line with one option set to a new value."""
-    names = {option, *(old for old, new in chain(*OPTION_ALIASES.values()) if new == option)}
     words: list[str] = []
     is_value = False
     for word in click.get_current_context().meta[ARGUMENTS_KEY]:
-        if is_value or word in names:
+        if is_value or word == option:
             is_value = not is_value
-        elif word.partition("=")[0] not in names:
+        elif word.partition("=")[0] != option:
             words.append(word)
     index = words.index("--") if "--" in words else len(words)  # Options must precede `--`.
     return with_program_name(f"thaiyyal-node {shlex.join([*words[:index], option, value, *words[index:]])}")

@@ -175,7 +175,7 @@ def test_pods_bootstrap_and_join_a_cluster_and_find_each_other_at_new_addresses(
 
     pods.start("thaiyyal-0", 1, first)
     pods.wait_ready("thaiyyal-0", template=steady)
-    create = ("thaiyyal-node", "token", "create", "--uses", "100000", "--ttl", "365d", "--quiet")
+    create = ("thaiyyal-node", "cluster", "tokens", "create", "--uses", "100000", "--ttl", "365d", "--quiet")
     pods.secrets["thaiyyal-join"] = pods.run("thaiyyal-0", *create).strip()
 
     names = [f"thaiyyal-{ordinal}" for ordinal in range(3)]
@@ -205,7 +205,17 @@ def test_pods_bootstrap_and_join_a_cluster_and_find_each_other_at_new_addresses(
         assert hook.poll() is None, "kubelet sends SIGTERM as soon as the hook has ended, and tasks are lost"
     assert pods.cluster()["members_up"] == 3
 
-    create = ("thaiyyal-node", "access", "create", "keda", "--role", "viewer", "--everywhere", "--quiet")
+    create = (
+        "thaiyyal-node",
+        "access",
+        "tokens",
+        "create",
+        "keda",
+        "--role",
+        "viewer",
+        "--everywhere",
+        "--quiet",
+    )
     token = pods.run("thaiyyal-0", *create).strip()
     assert pods.pods["thaiyyal-0"].stop() == 0
     for name in names[1:]:

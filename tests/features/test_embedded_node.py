@@ -48,7 +48,7 @@ def test_a_private_node_restarts_and_leaves_the_process_unchanged(tmp_path: Path
         node.stop()
         node.start()
         assert node.wait_event("node.ready")["api"] == node.address
-        assert node.cli("get", execution.id).returncode == 0
+        assert node.cli("executions", "show", execution.id).returncode == 0
     assert (gc.get_threshold(), logging.getLogger().level) == before
     eventually(lambda: set(threading.enumerate()) <= threads, what="the threads of the node to end")
 

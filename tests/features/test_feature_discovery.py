@@ -118,10 +118,10 @@ def test_a_folder_is_a_feature(tmp_path: Path):
             second.request("POST", "/v1/executions", {"workflow_id": "child"})
         assert (refused.value.code, b"child is frozen" in refused.value.read()) == (409, True)
         backup = tmp_path / "backup"
-        run(tree, "cli.main", "backup", str(backup), "--node", first.address)
+        run(tree, "cli.main", "cluster", "backup", str(backup), "--node", first.address)
         first.stop()
         second.stop()
-    run(tree, "cli.main", "restore", str(backup), "--data-dir", str(tmp_path / "restored"))
+    run(tree, "cli.main", "cluster", "restore", str(backup), "--data-dir", str(tmp_path / "restored"))
     again = NodeProcess(tmp_path / "restored", env={"PYTHONPATH": str(tree)})
     again.cwd = tree
     try:

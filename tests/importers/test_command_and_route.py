@@ -27,7 +27,7 @@ def served(tmp_path_factory):
 
 def run_import(folder, text, *options, name="flow.yaml"):
     (folder / name).write_text(text)
-    return run_cli("import", str(folder / name), "--output", str(folder / "out"), *options)
+    return run_cli("workflows", "import", str(folder / name), "--output", str(folder / "out"), *options)
 
 
 @pytest.mark.parametrize(

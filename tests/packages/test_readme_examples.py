@@ -51,7 +51,7 @@ class User:
         """Install the package, and return the JSON examples from its README."""
         if not (self.folder / package).exists():
             wheels = wheels_of(package, self.folder)
-            self.command(f"packages add thaiyyal-{package} --find-links {wheels} --no-index")
+            self.command(f"integrations add thaiyyal-{package} --find-links {wheels} --no-index")
         manual = (PACKAGES / package / "README.md").read_text()
         return [json.loads(each) for each in re.findall(r"```json\n(.*?)```", manual, re.DOTALL)]
 
@@ -70,7 +70,7 @@ class User:
         self.client.register_workflow(in_a_row(then) | {"workflow_id": schedule["workflow"]})
         file = self.folder / "schedule.json"
         file.write_text(json.dumps(schedule | {"when": schedule["when"] | {"begin": "earliest"}}))
-        self.command(f"schedules put new {file}")
+        self.command(f"schedules set new {file}")
         eventually(holds, what="the effect of the execution")
         self.client.schedules.delete("new")
 
@@ -91,7 +91,7 @@ def in_a_row(*steps):
 def user(tmp_path_factory):
     folder = tmp_path_factory.mktemp("node")
     (key := folder / "master.key").touch(0o600)
-    key.write_text(run_cli("encryption", "new-key").stdout)
+    key.write_text(run_cli("cluster", "encryption", "create-key").stdout)
     options = ("--slots", "1", "--allow-localhost", "--master-key-file", str(key))
     with running_cluster(folder, voters=1, options=options) as cluster, cluster.client() as client:
         yield User(cluster.alive()[0], client, folder)

@@ -646,7 +646,7 @@ def audit(node, client):
 
 @since(1)
 def backup(node, client):
-    command = [*node.program, "backup", "backup", "--node", node.address]
+    command = [*node.program, "cluster", "backup", "backup", "--node", node.address]
     command += ["--with-audit"] if level_of(node) >= 9 else []
     subprocess.run(command, cwd=node.data_dir.parent, env=node.env, check=True, stdout=subprocess.DEVNULL)
     return "backup"

@@ -86,7 +86,13 @@ def test_a_backup_is_restored(tmp_path, level):
     expected = samples.unpack(level, tmp_path)
     script = tmp_path / "restore.py"
     script.write_text(f"{samples.clock_code(samples.OPENED_AT)}from cli.main import main\nmain()\n")
-    arguments = ["restore", str(tmp_path / expected["backup"]), "--data-dir", str(tmp_path / "restored")]
+    arguments = [
+        "cluster",
+        "restore",
+        str(tmp_path / expected["backup"]),
+        "--data-dir",
+        str(tmp_path / "restored"),
+    ]
     assert (
         fork_server.start_script(script, arguments, env=os.environ, streams=(0, 1, 2)).wait(DEADLINE_S) == 0
     )

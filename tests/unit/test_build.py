@@ -15,7 +15,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def test_a_checkout_reports_its_commit() -> None:
-    shown = json.loads(CliRunner().invoke(commands, ["version", "--json"]).output)
+    shown = json.loads(CliRunner().invoke(commands, ["self", "version", "--json"]).output)
     head = subprocess.run(
         ["git", "-C", str(ROOT), "rev-parse", "HEAD"], capture_output=True, text=True, check=True
     )

@@ -15,7 +15,7 @@ Without a session, it also has `version` (that of the `code` step), `inputs`, `e
 
 - `calls`: `[step, arguments, location, is cancelled]` for each call so far.
 - `received`: the number of events that earlier turns have passed on, or -1 before the first turn.
-- `generated`: the records from earlier responses. `thaiyyal-node replay` adds those of the original execution as
+- `generated`: the records from earlier responses. `thaiyyal-node debug replay` adds those of the original execution as
   `generated_before`, which the function uses and reports as new.
 - `has_ended`: whether one of them has reported an outcome.
 - `retried`: the calls that had failed before the execution was retried.

@@ -13,7 +13,6 @@ from typing import Any, Final
 
 import click
 
-from cli.aliases import invoked_by_old_name
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
@@ -30,7 +29,6 @@ from cli.ui.output import (
     print_json,
     print_table,
     report_result,
-    size_text,
 )
 from node.features.integrations.sources import bundled
 from thaiyyal.api.integrations.packages import Package
@@ -100,8 +98,7 @@ def add_command(
       thaiyyal-node integrations add ./acme
     """
     installed = call_node(addresses, lambda client: client.packages.list())
-    # With the old command name, a short name such as `slack` still means a package on an index.
-    is_elsewhere = invoked_by_old_name() or _names_other_package(source, folders, index_url)
+    is_elsewhere = _names_other_package(source, folders, index_url)
     integration = None if is_elsewhere else _by_short_name(source, installed)
     if integration is not None:
         source = "==".join([integration.package, *source.split("==")[1:]])
@@ -165,9 +162,6 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     Example:
       thaiyyal-node integrations list
     """
-    if invoked_by_old_name():
-        _list_packages(call_node(addresses, lambda client: client.packages.list()), as_json=as_json)
-        return
     packages: Sequence[Package] | None = None
     try:
         packages = call_node(addresses, lambda client: client.packages.list(), retry=WAIT_FOR_DIAGNOSIS)
@@ -206,7 +200,7 @@ def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) 
     Example:
       thaiyyal-node integrations show postgres
     """
-    integration = None if invoked_by_old_name() or as_lock else bundled.integrations().get(name)
+    integration = None if as_lock else bundled.integrations().get(name)
     try:
         name = _package_name(addresses, name)
         package = call_node(addresses, lambda client: client.packages.get(name))
@@ -286,7 +280,7 @@ def _is_package_folder(path: Path) -> bool:
 
 def _package_name(addresses: list[str], name: str) -> str:
     """Replace the short name of a bundled integration with its package name, and keep any `==VERSION`."""
-    if invoked_by_old_name() or _by_short_name(name, ()) is None:
+    if _by_short_name(name, ()) is None:
         return name
     installed = call_node(addresses, lambda client: client.packages.list(), retry=WAIT_FOR_DIAGNOSIS)
     integration = _by_short_name(name, installed)
@@ -324,30 +318,6 @@ def _rows(packages: Sequence[Package] | None) -> list[tuple[str, str, str, str]]
     status = "bundled" if packages is None else "available"
     missing = [each for each in bundled.integrations().values() if each.pin not in pins]
     return rows + [(each.name, each.version, status, each.summary) for each in missing]
-
-
-def _list_packages(packages: Sequence[Package], *, as_json: bool) -> None:
-    """Print the output of the old command name, which lists only installed packages."""
-    if as_json:
-        print_json({"packages": list(map(_object, packages))})
-    elif not packages:
-        note("No packages are installed. To see the bundled ones: thaiyyal-node integrations list")
-    else:
-        rows = [
-            (
-                one.name,
-                one.version,
-                _ready(one),
-                len(one.steps),
-                size_text(one.bytes),
-                age_text(one.added_at),
-                one.summary,
-            )
-            for one in packages
-        ]
-        print_table(
-            ("NAME", "VERSION", "NODES", "STEPS", "SIZE", "ADDED", "SUMMARY"), rows, drops=("SIZE", "ADDED")
-        )
 
 
 def _show_bundled(integration: bundled.BundledIntegration, *, installed: bool | None, as_json: bool) -> None:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import os
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 import click
 from rich.text import Text
 
-from cli.aliases import invoked_by_old_name
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.options import json_option
 from cli.server.config_examples import example
-from cli.server.config_file import OLD_KEYS
 from cli.server.reload import RELOADABLE_SETTINGS
 from cli.server.settings import default_config_paths, file_of, settings_of
 from cli.server.start_options import node_settings, start_settings
@@ -47,9 +45,6 @@ def show_command(changed: bool, as_json: bool, arguments: tuple[str, ...]) -> No
     settings = [each for each in settings_of(context) if not changed or each.origin != "default"]
     file = file_of(context)
     if as_json:
-        if invoked_by_old_name():  # Scripts that use the old command name expect the old keys.
-            old_keys = {new: old for old, new in OLD_KEYS.items()}
-            settings = [replace(each, key=old_keys.get(each.key, each.key)) for each in settings]
         print_json(
             {
                 "file": None if file is None else str(file.path),

@@ -198,7 +198,7 @@ def test_an_exception_leads_to_its_record_and_the_download_is_signed(
         page.get_by_role("button", name="Download signed report").click()
     with zipfile.ZipFile(download.value.path()) as packed:
         packed.extractall(tmp_path)
-    done = run_cli("compliance", "verify", str(tmp_path), "--ca", audited.ca)
+    done = run_cli("audit", "compliance", "verify", str(tmp_path), "--ca", audited.ca)
     assert done.returncode == 0, done.stderr
 
 

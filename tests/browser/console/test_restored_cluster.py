@@ -13,8 +13,11 @@ from tests.support.nodes.node_process import node, run_cli
 
 def test_a_viewer_sees_the_banner_until_the_cluster_is_resumed(browser: Browser, tmp_path: Path) -> None:
     with node(tmp_path / "old", "--slots", "1") as old:
-        assert run_cli("backup", str(tmp_path / "copy"), node=old).returncode == 0
-    assert run_cli("restore", str(tmp_path / "copy"), "--data-dir", str(tmp_path / "new")).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "copy"), node=old).returncode == 0
+    assert (
+        run_cli("cluster", "restore", str(tmp_path / "copy"), "--data-dir", str(tmp_path / "new")).returncode
+        == 0
+    )
     with (
         node(tmp_path / "new", "--slots", "1") as restored,
         restored.client() as client,

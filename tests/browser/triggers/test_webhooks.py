@@ -305,7 +305,7 @@ def test_a_schedule_with_a_hook_is_listed_and_edited_as_a_webhook(page: Page, cl
     inputs = {"text": "{{ schedule.event.body.message }}"}
     client.schedules.put("older-hook", {"workflow": "echo", "when": {"hook": True}, "inputs": inputs})
     client.schedules.put("older-cron", {"workflow": "echo", "when": {"cron": "0 2 * * *"}})
-    page.goto("/#/schedules?text=older")
+    page.goto("/#/triggers?text=older")
     names = page.get_by_role("gridcell").get_by_role("link")
     expect(names).to_have_text(["older-cron", "older-hook"])
     page.get_by_label("Filter by type").select_option("webhook")

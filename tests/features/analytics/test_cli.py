@@ -132,7 +132,7 @@ def test_time_and_paths_name_the_step_and_fold_the_loop(analytics):
         ("compare ordr", transcribed("'order'")),
         ("anomalies ordr", transcribed("'order'")),
         ("paths order@2", transcribed("order --version 2")),
-        ("paths order --until 2020-01-01", transcribed("order", 2 * SIDE)),
+        ("paths order --before 2020-01-01", transcribed("order", 2 * SIDE)),
         ("time order --version 7", transcribed("--version")),
         ("compare order --periods 2019-11,2019-12", transcribed("2019-11-01", "2019-12-01")),
     ],
@@ -161,8 +161,8 @@ def test_a_query_file_is_read_in_common_encodings(analytics, tmp_path, encoding)
 def test_a_query_may_start_with_a_comment_and_retains_its_description(analytics, comment):
     sql = f"{comment}\nselect 1"
     assert analytics("sql", sql)[:2] == (0, "1\n")
-    analytics("query", "put", "one", "select 2", "--about", "the first")
-    kept = json.loads(analytics("query", "put", "one", sql, "--json").out)
+    analytics("queries", "set", "one", "select 2", "--about", "the first")
+    kept = json.loads(analytics("queries", "set", "one", sql, "--json").out)
     assert json.loads(analytics("queries", "delete", "one", "--json").out) == {"deleted": "one"}
     assert (kept["sql"], kept["about"]) == (sql, "the first")
 
@@ -209,10 +209,10 @@ def test_a_narrow_terminal_shows_whole_cells_without_escape_sequences(served):
         (["tables", "step"], 2, transcribed("steps")),
         (["compare", "order", "--versions", "3"], 2, transcribed("3,4")),
         (["time", "order", "--last", "7"], 4, transcribed("--last")),
-        (["goal", "put", "order", "--share", "99"], 2, transcribed("99%", "0.99")),
-        (["goal", "put", "order", "--share", "100%"], 2, transcribed()),
-        (["goal", "put", "order", "--share", "99%", "--over", "28"], 2, transcribed("1h", "366d")),
-        (["goal", "--all-tenants", "delete", "order"], 2, transcribed("--all-tenants")),
+        (["slos", "set", "order", "--share", "99"], 2, transcribed("99%", "0.99")),
+        (["slos", "set", "order", "--share", "100%"], 2, transcribed()),
+        (["slos", "set", "order", "--share", "99%", "--over", "28"], 2, transcribed("1h", "366d")),
+        (["slos", "delete", "order", "--all-tenants"], 2, transcribed("--all-tenants")),
     ],
 )
 def test_errors_have_a_message_and_an_exit_status(analytics, arguments, expected, text):
@@ -237,20 +237,20 @@ def test_the_tables_workflows_and_status_commands_list_the_available_data(analyt
 
 def test_a_burning_slo_is_listed_and_doctor_reports_it(analytics, command):
     terms = ("--within", "500ms", "--share", "99,9 %", "--over", "4w", "--notify", "tell-the-team")
-    goal = json.loads(analytics("goal", "put", "order", *terms, "--json").out)
+    goal = json.loads(analytics("slos", "set", "order", *terms, "--json").out)
     assert (goal["within_s"], goal["share"], goal["over_s"]) == (0.5, 0.999, 28 * 86400)
-    assert analytics("goal").out.split("\t")[:3] == ["order", "burning", "99.9 % in 500ms, 28d"]
-    assert re.search(rf"\b{2 * SIDE}\b", analytics("goal", "show", "order").out)
+    assert analytics("slos").out.split("\t")[:3] == ["order", "burning", "99.9 % in 500ms, 28d"]
+    assert re.search(rf"\b{2 * SIDE}\b", analytics("slos", "show", "order").out)
     [found] = checks(command, "goals")
     assert (found["verdict"], mask_numbers(found["text"])) == ("warn", transcribed("order"))
     assert "thaiyyal-node analytics slos show order" in found["what_to_do"]
-    assert json.loads(analytics("goal", "delete", "order", "--json").out) == {"deleted": "order"}
-    assert analytics("goal", "list").err == transcribed()
+    assert json.loads(analytics("slos", "delete", "order", "--json").out) == {"deleted": "order"}
+    assert analytics("slos", "list").err == transcribed()
 
 
 def test_a_rejected_panel_does_not_affect_the_other_panels_of_a_dashboard(analytics, tmp_path):
-    assert analytics("query", "put", "ends", "-", "--about", "How", given=BY_STATUS.encode()).status == 0
-    assert analytics("query", "show", "ends").out == f"{BY_STATUS}\n"
+    assert analytics("queries", "set", "ends", "-", "--about", "How", given=BY_STATUS.encode()).status == 0
+    assert analytics("queries", "show", "ends").out == f"{BY_STATUS}\n"
     assert analytics("sql", "--saved", "ends").out == f"completed\t{2 * SIDE - 2}\nfailed\t2\n"
     panels = [
         {"title": "Bad", "sql": "select step::int from steps", "show": "table"},
@@ -258,19 +258,19 @@ def test_a_rejected_panel_does_not_affect_the_other_panels_of_a_dashboard(analyt
     ]
     file = tmp_path / "week.json"
     file.write_text(json.dumps({"titel": "Week", "panels": panels}))
-    assert analytics("dashboard", "put", "week", str(file)).err == transcribed("title")
+    assert analytics("dashboards", "set", "week", str(file)).err == transcribed("title")
     file.write_text(json.dumps({"title": "Week", "panels": panels}))
-    assert analytics("dashboard", "put", "week", str(file)).status == 0
-    assert json.loads(analytics("dashboard", "show", "week", "--definition").out) == json.loads(
+    assert analytics("dashboards", "set", "week", str(file)).status == 0
+    assert json.loads(analytics("dashboards", "show", "week", "--definition").out) == json.loads(
         file.read_text()
     )
-    status, out, _ = analytics("dashboard", "show", "week")
+    status, out, _ = analytics("dashboards", "show", "week")
     assert (status, "refused: Conversion Error" in out) == (1, True)
     assert out.splitlines()[-4:-1] == ["[red]Ends", "status      n", f"completed  {2 * SIDE - 2}  {'━' * 30}"]
-    assert analytics("dashboard", "list").out.startswith("week\t2\t")
-    assert json.loads(analytics("dashboard", "delete", "week", "--json").out) == {"deleted": "week"}
-    assert analytics("query", "delete", "ends").status == 0
-    assert analytics("query", "list").err == transcribed()
+    assert analytics("dashboards", "list").out.startswith("week\t2\t")
+    assert json.loads(analytics("dashboards", "delete", "week", "--json").out) == {"deleted": "week"}
+    assert analytics("queries", "delete", "ends").status == 0
+    assert analytics("queries", "list").err == transcribed()
 
 
 def test_the_client_fetches_all_pages_of_a_list(served, orders, monkeypatch):

@@ -140,7 +140,7 @@ async def test_a_backup_sends_data_while_it_finds_no_new_step_logs(tmp_path):
 
 
 def restored(file: Path, data_dir: Path) -> dict[str, tuple[str, int | None]]:
-    done = run_cli("restore", str(file), "--data-dir", str(data_dir), "--json")
+    done = run_cli("cluster", "restore", str(file), "--data-dir", str(data_dir), "--json")
     return {item["name"]: (item["status"], item["count"]) for item in json.loads(done.stdout)["contents"]}
 
 
@@ -151,8 +151,8 @@ def test_a_restored_node_rejects_a_revoked_token_and_reports_missing_logs(tmp_pa
         assert client.logs(id).missing == ()
         leaked, good = (client.access.create_token(name, role="admin") for name in ("leaked", "good"))
         client.access.grant("admin", who="jwt:max", reason="on call", for_s=3600)
-        assert old.cli("backup", str(tmp_path / "plain"), "--without-logs").returncode == 0
-        assert old.cli("backup", str(tmp_path / "full")).returncode == 0
+        assert old.cli("cluster", "backup", str(tmp_path / "plain"), "--without-logs").returncode == 0
+        assert old.cli("cluster", "backup", str(tmp_path / "full")).returncode == 0
         client.access.revoke_token(leaked.id)
 
     assert restored(tmp_path / "full", tmp_path / "c")["step_logs"] == ("restored", None)
@@ -187,7 +187,7 @@ def test_a_restored_node_rejects_a_revoked_token_and_reports_missing_logs(tmp_pa
             ("access", "warn")
         ]
         assert new.cli("access", "revoke", leaked.id).returncode == 0
-        assert new.cli("access", "confirm", "--all").returncode == 0
+        assert new.cli("access", "reactivate", "--all").returncode == 0
         assert [status_with(token.text) for token in (leaked, good)] == [401, 200]
         assert [grant["suspended"] for grant in client.access.grants()] == [False]
 

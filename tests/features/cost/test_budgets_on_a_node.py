@@ -63,7 +63,7 @@ def test_the_commands_manage_budgets_and_raising_one_releases_executions(served)
     ann = Person(served, "shop")
     ann.register(order=BUYS, tell=workflow("inputs.text"))
     ann.do("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 20})
-    said = cost(served, "budget shop --month 0.40 --warn 80% --notify tell --except-priority 9")
+    said = cost(served, "budgets set shop --month 0.40 --warn 80% --notify tell --except-priority 9")
     assert said.splitlines()[0] == transcribed("shop:month")
     held = ann.do("POST", "/v1/executions", {"workflow_id": "order"})["id"]
     why = ann.do("GET", f"/v1/executions/{held}/why")["text"]
@@ -76,7 +76,7 @@ def test_the_commands_manage_budgets_and_raising_one_releases_executions(served)
         return id and ann.do("GET", f"/v1/executions/{id}").get("final_output")
 
     assert eventually(told, what="its notice") == transcribed("0.4", "0.40 EUR")
-    [raised] = json.loads(cost(served, "budget shop --month 5 --except-priority none --json"))
+    [raised] = json.loads(cost(served, "budgets set shop --month 5 --except-priority none --json"))
     assert [raised[name] for name in ("state", "warn", "notify", "except_priority")] == [
         "free",
         0.8,
@@ -85,7 +85,7 @@ def test_the_commands_manage_budgets_and_raising_one_releases_executions(served)
     ]
     assert ann.do("GET", f"/v1/executions/{held}?wait_s=20")["status"] == "completed"
     served.request("PUT", f"{BUDGETS}/shop:day", {"amount": "9"})
-    assert "--period" in cost(served, "budget shop --remove", 2)
+    assert "--period" in cost(served, "budgets delete shop", 2)
     assert cost(served, "budgets delete shop --period day") == transcribed("shop:day")
     assert [each["id"] for each in ann.do("GET", BUDGETS)["items"]] == ["shop:month"]
     served.request("PUT", f"{BUDGETS}/delete:day", {"amount": "9"})
@@ -106,9 +106,9 @@ def test_a_budget_for_an_unknown_tenant_is_refused_with_the_nearest_name(served,
     assert done.returncode
     assert done.stderr == transcribed("zzz")
     assert served.request("GET", f"{BUDGETS}?tenant=lba")["items"] == []
-    cost(served, "budget lab --month 10")
+    cost(served, "budgets set lab --month 10")
     ann.do("POST", "/v1/executions", {"workflow": BUYS, "wait_s": 20})
-    assert cost(served, "--tenant lab").startswith("lab\t(no id)\t0.400\t")
+    assert cost(served, "report --tenant lab").startswith("lab\t(no id)\t0.400\t")
     monkeypatch.setenv("THAIYYAL_TENANT", "lab")
     assert [line.split()[0] for line in cost(served, "budgets").splitlines()] == ["lab:month"]
 
@@ -234,7 +234,7 @@ def test_a_budget_blocks_and_releases_executions_across_a_leader_change(tmp_path
         first.request("PUT", "/v1/cost/prices", PRICES)
         for id, each in {"order": BUYS, "slow": WAITS_AND_BUYS, "tell": workflow("inputs.text")}.items():
             first.request("POST", "/v1/workflows", {"id": id, "workflow": each})
-        cost(first, "budget default --month 1.00 --notify tell --then hold")
+        cost(first, "budgets set default --month 1.00 --notify tell --then hold")
 
         def start(via, id, **more):
             return via.request("POST", "/v1/executions", {"workflow_id": id, **more})["id"]
@@ -256,7 +256,7 @@ def test_a_budget_blocks_and_releases_executions_across_a_leader_change(tmp_path
         assert statuses(second, [in_progress], 25) == ["completed"]
         assert statuses(second, held, 3) == ["queued"] * 4
         [follower] = [each for each in cluster.alive() if each is not second]
-        assert "default:month  free" in cost(follower, "budget default --month 10")
+        assert "default:month  free" in cost(follower, "budgets set default --month 10")
         assert statuses(second, held, 25) == ["completed"] * 4
         assert second.request("GET", f"{BUDGETS}/default:month")["spent"] == "3.200000000"
         told = second.request("GET", "/v1/executions?workflow=tell")["executions"]

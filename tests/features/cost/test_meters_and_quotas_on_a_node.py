@@ -124,7 +124,7 @@ def test_limits_out_of_bounds_are_refused(node: EmbeddedNode, body: dict[str, An
 
 def test_the_command_sets_shows_and_removes_quotas(node: EmbeddedNode) -> None:
     def row(*options: str) -> list[str]:
-        done = run_cli("access", "quota", "shop", *options, node=node)
+        done = run_cli("access", "quotas", "set", "shop", *options, node=node)
         assert done.returncode == 0, done.stderr
         return list(done.stdout.splitlines()[-1].split())
 
@@ -138,7 +138,7 @@ def test_the_command_sets_shows_and_removes_quotas(node: EmbeddedNode) -> None:
     ]
     assert row("--memory", "none", "--share", "0.5") == ["shop", "9", "40", "0.5"]
     assert row("--none") == ["shop"]
-    refused = run_cli("access", "quota", "shop", "--memory", "200", node=node)
+    refused = run_cli("access", "quotas", "set", "shop", "--memory", "200", node=node)
     assert (refused.returncode, refused.stderr) == (2, transcribed())
 
 

@@ -155,7 +155,7 @@ def test_a_tenant_sees_its_own_lines_as_policies_allow_but_no_idle_cost_or_price
 
 def test_selecting_a_tenant_hides_the_lines_of_other_tenants(served, monkeypatch):
     monkeypatch.setenv("THAIYYAL_TENANT", "shop")
-    shown = run_cli("cost", "--by", "tenant", node=served)
+    shown = run_cli("cost", "report", "--by", "tenant", node=served)
     assert [line.split()[0] for line in shown.stdout.splitlines()] == ["shop", "total"]
     assert shown.stderr.splitlines()[0] == transcribed("EUR", "0.756")
     rows = rows_in(run_cli("cost", "export", node=served).stdout)
@@ -163,8 +163,8 @@ def test_selecting_a_tenant_hides_the_lines_of_other_tenants(served, monkeypatch
 
 
 def test_a_tag_that_no_execution_has_is_named(served):
-    assert "'taem'" in run_cli("cost", "--by", "tag:taem", node=served).stderr
-    assert "'team'" not in run_cli("cost", "--by", "tag:team", node=served).stderr
+    assert "'taem'" in run_cli("cost", "report", "--by", "tag:taem", node=served).stderr
+    assert "'team'" not in run_cli("cost", "report", "--by", "tag:team", node=served).stderr
 
 
 def test_a_corrected_price_applies_retroactively_and_shown_prices_can_be_set_again(served, tmp_path):
@@ -186,7 +186,7 @@ def test_a_corrected_price_applies_retroactively_and_shown_prices_can_be_set_aga
             {"name": "llm_tokens", "price": "0.10", "per": 1000, "valid_from": "2020-01-01"}
         ]
         assert kept["nodes"][0]["labels"] == {"preemptible": "true", "ü b": '\x1b"😀'}
-        shown = run_cli("cost", "--by", "tenant", "--last", "2d", node=served)
+        shown = run_cli("cost", "report", "--by", "tenant", "--last", "2d", node=served)
         assert shown.stdout.splitlines() == ["shop\t0.183\t100.0 %", "lab\t0.000\t0.0 %", "total\t0.183\t"]
         assert shown.stderr == transcribed(f"class={FORMULA}", "sms")
 

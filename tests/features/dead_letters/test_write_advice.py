@@ -15,10 +15,10 @@ def test_why_and_retry_name_the_in_doubt_write_of_a_child(shop):
     [key] = shop.keys("child")
     child_id, out = key.partition(":")[0], shop.cli("why", id).stdout
     assert (out.count(key), f"resolve {child_id} pay --took-effect" in out) == (2, True)
-    assert f"why {child_id}" in shop.cli("get", child_id).stderr
-    refused = shop.cli("retry", id, status=2).stderr
+    assert f"why {child_id}" in shop.cli("executions", "show", child_id).stderr
+    refused = shop.cli("executions", "retry", id, status=2).stderr
     assert (f"resolve {child_id} pay --took-effect" in refused, "--resend-unknown" in refused) == (True, True)
-    assert json.loads(shop.cli("retry", id, "--json", "--resend-unknown").stdout)[0]["id"] == id
+    assert json.loads(shop.cli("executions", "retry", id, "--json", "--resend-unknown").stdout)[0]["id"] == id
     assert (shop.client.wait(id, timeout_s=30).status, shop.keys("child")) == ("completed", [key, key])
 
 
@@ -56,10 +56,10 @@ def test_an_edit_that_replaces_a_child_needs_consent_although_its_write_has_succ
 def test_a_fork_names_the_write_that_terminate_interrupted_in_a_child(shop):
     id = shop.client.start(shop.parent("slow", shop.order("slow", 200))).id
     [key] = eventually(lambda: shop.keys("slow"), what="the write", every_s=0.01)
-    assert key.partition(":")[0] in shop.cli("terminate", id).stderr
+    assert key.partition(":")[0] in shop.cli("executions", "terminate", id).stderr
     [write] = shop.client.fork(id, "price", dry_run=True).writes_again
     assert (write.step, write.in_doubt) == ("call", True)
-    assert "pay in child" in shop.cli("fork", id, "price", "--paused", status=2).stderr
+    assert "pay in child" in shop.cli("executions", "fork", id, "price", "--paused", status=2).stderr
 
 
 def test_on_a_terminal_a_fork_that_repeats_a_write_needs_confirmation(shop, monkeypatch):
@@ -67,11 +67,11 @@ def test_on_a_terminal_a_fork_that_repeats_a_write_needs_confirmation(shop, monk
     id = shop.client.run(workflow).id
     assert [each.in_doubt for each in shop.client.fork(id, "pay", dry_run=True).writes_again] == [False]
     monkeypatch.setattr("os.isatty", lambda descriptor: True)
-    assert shop.cli("fork", id, "price").stderr == ""
-    assert id not in shop.cli("fork", id, "pay", stdin="n\n", status=1).stdout
+    assert shop.cli("executions", "fork", id, "price").stderr == ""
+    assert id not in shop.cli("executions", "fork", id, "pay", stdin="n\n", status=1).stdout
     assert len(shop.keys("asked")) == 1
-    assert "--yes" in shop.cli("fork", id, "pay", "--json", stdin="y\n", status=2).stderr
-    assert "pay" in shop.cli("fork", id, "pay", stdin="y\n").stderr
+    assert "--yes" in shop.cli("executions", "fork", id, "pay", "--json", stdin="y\n", status=2).stderr
+    assert "pay" in shop.cli("executions", "fork", id, "pay", stdin="y\n").stderr
     eventually(lambda: len(set(shop.keys("asked"))) == 2, what="the second write", every_s=0.01)
 
 
@@ -83,7 +83,7 @@ def test_an_input_edited_at_a_breakpoint_needs_consent_and_gets_a_new_key(shop, 
     point = shop.client.breakpoints.add(name, name)
     shop.client.retry(id, resend_unknown=True)
     eventually(lambda: shop.client.breakpoints.get(point.id).held, what="the breakpoint", every_s=0.01)
-    words = "breakpoints", "continue", id, "--input", '{"n": 2}'
+    words = "debug", "breakpoints", "continue", id, "--input", '{"n": 2}'
     assert "(in doubt)" in shop.cli(*words, status=2).stderr
     shop.cli(*words, "--yes")
     assert shop.client.wait(id, timeout_s=30).status == "completed"
@@ -110,10 +110,10 @@ def test_the_commands_work_without_the_fields_that_release_0_22_lacks(shop, monk
     monkeypatch.setattr(ClusterConnection, "call", old_call)
     for words in (
         ("why", id),
-        ("get", id),
+        ("executions", "show", id),
         ("dead-letters", "list"),
         ("dead-letters", "show", dead_letter.id),
     ):
         shop.cli(*words)
-    assert "pay" in shop.cli("fork", id, "price", "--paused", status=2).stderr
-    assert shop.cli("terminate", id).stderr == ""
+    assert "pay" in shop.cli("executions", "fork", id, "price", "--paused", status=2).stderr
+    assert shop.cli("executions", "terminate", id).stderr == ""

@@ -173,15 +173,15 @@ def test_a_documents_only_token_runs_a_stored_file_in_any_encoding(
     command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Path("windows.graphql").write_bytes(f"{TEXT}\n".replace("\n", "\r\n").encode("utf-16"))
-    put = command("access", "documents", "put", "one.graphql", "windows.graphql")
+    put = command("access", "documents", "set", "one.graphql", "windows.graphql")
     assert (put.status, put.out) == (0, f"{ID}  one.graphql\n{ID}  windows.graphql\n")
     assert put.err == transcribed("windows.graphql", "sha256sum")
     assert f"{ID}\t" in command("access", "documents", "list").out
     assert command("access", "documents", "show", ID.removeprefix("sha256:")).out == TEXT
 
-    token = command("access", "create", "wallboard", "--role", "viewer", "--documents-only")
+    token = command("access", "tokens", "create", "wallboard", "--role", "viewer", "--documents-only")
     assert token.err == transcribed()
-    assert re.search(r"\twallboard\t.*\tdocuments\n", command("access", "list").out)
+    assert re.search(r"\twallboard\t.*\tdocuments\n", command("access", "tokens", "list").out)
     with monkeypatch.context() as wallboard:
         wallboard.setenv("THAIYYAL_API_TOKEN", token.out.strip())
         for named in (("windows.graphql",), ("--document-id", ID)):
@@ -198,7 +198,7 @@ def test_no_file_is_stored_if_one_is_invalid(command: Command) -> None:
     Path("typo.graphql").write_text("\n{\n  workflw\n}\n")
     Path("empty.graphql").write_text(" \n")
     before = command("access", "documents", "list", "--json").out
-    ran = command("access", "documents", "put", "good.graphql", "typo.graphql", "empty.graphql")
+    ran = command("access", "documents", "set", "good.graphql", "typo.graphql", "empty.graphql")
     typo, empty, last = ran.err.splitlines()
     assert (ran.status, ran.out, typo[:18], empty) == (
         1,
@@ -207,7 +207,7 @@ def test_no_file_is_stored_if_one_is_invalid(command: Command) -> None:
         transcribed("empty.graphql: "),
     )
     assert last == transcribed("2", "3")
-    checked = command("access", "documents", "put", "good.graphql", "--dry-run", "--json")
+    checked = command("access", "documents", "set", "good.graphql", "--dry-run", "--json")
     assert json.loads(checked.out) == [{"file": "good.graphql", "id": read_document("good.graphql").id}]
     assert command("access", "documents", "list", "--json").out == before
 

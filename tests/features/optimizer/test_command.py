@@ -45,9 +45,9 @@ def typed(capsys, monkeypatch, tmp_path):
         monkeypatch.setenv("COLUMNS", str(columns or 80))
         monkeypatch.setenv("TTY_COMPATIBLE", "0")
         monkeypatch.setattr(sys.stdout, "isatty", lambda: bool(columns))
-        status = await asyncio.to_thread(_run, ["optimize", *words])
+        status = await asyncio.to_thread(_run, ["workflows", "optimizations", *words])
         out, err = capsys.readouterr()
-        note_command(["optimize"], out, err)
+        note_command(["workflows", "optimizations"], out, err)
         return status, out, err
 
     return run
@@ -63,7 +63,7 @@ async def listed(rig, *suggestions):
 
 async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig, typed):
     await listed(rig, found("a", costs=("3 % more calls to the service that it asks",)), found("b"))
-    status, out, err = await typed(rig.node, "order")
+    status, out, err = await typed(rig.node, "list", "order")
     assert (status, out.splitlines()) == (
         0,
         [
@@ -74,10 +74,10 @@ async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig,
         ],
     )
     assert err == transcribed("order 1")
-    narrow = (await typed(rig.node, "order", columns=45))[1]
+    narrow = (await typed(rig.node, "list", "order", columns=45))[1]
     assert max(map(len, narrow.splitlines())) <= 45
     assert "   promises (90 %)  -0.5 s\n" in narrow
-    assert json.loads((await typed(rig.node, "--json", "order"))[1])["suggestions"][1]["number"] == 2
+    assert json.loads((await typed(rig.node, "list", "order", "--json"))[1])["suggestions"][1]["number"] == 2
 
 
 async def test_an_empty_list_says_why(rig, typed):
@@ -89,7 +89,7 @@ async def test_an_empty_list_says_why(rig, typed):
         if count:
             await rig.run(count)
             rig.wait(10)
-        status, out, err = await typed(rig.node, "order")
+        status, out, err = await typed(rig.node, "list", "order")
         assert (status, err) == (0, says), out + err
 
 
@@ -98,20 +98,20 @@ async def test_an_incomplete_analysis_is_not_reported_as_having_no_suggestions(r
     for findings in (RuleResult(is_cut=True), RuleResult(has_raised=True)):
         monkeypatch.setattr(FindSuggestions, "answer", lambda *_, findings=findings: findings)
         rig.wait(100)
-        err = (await typed(rig.node, "order"))[2]
+        err = (await typed(rig.node, "list", "order"))[2]
         assert err == transcribed()
 
 
 async def test_lagging_tables_are_not_mistaken_for_a_workflow_without_faults(rig, typed):
     await rig.run(1)
     rig.tables.behind_s = 10.0
-    assert (await typed(rig.node, "order"))[2] == transcribed()
+    assert (await typed(rig.node, "list", "order"))[2] == transcribed()
 
 
 async def test_without_analytics_it_says_what_is_missing(tmp_path, typed):
     async with approvals_node(tmp_path) as node, node.client("art", "authors") as art:
         await art.register_workflow(order(), workflow_id="order")
-        status, _, err = await typed(node, "order")
+        status, _, err = await typed(node, "list", "order")
     assert (status, err) == (4, transcribed())
 
 
@@ -163,9 +163,9 @@ async def test_try_waits_for_four_eyes_approval(rig, typed):
 
 async def test_the_list_shows_declined_suggestions_and_auto_mode(rig, typed):
     await listed(rig, found("a"), found("b", needs_person="its failure is caught"))
-    assert "declined 1" in (await typed(rig.node, "no", "order", "1", "--reason", "month\x1b[2J end"))[2]
+    assert "declined 1" in (await typed(rig.node, "decline", "order", "1", "--reason", "month\x1b[2J end"))[2]
     assert (await typed(rig.node, "auto", "order", "on"))[1] == transcribed()
-    _, out, err = await typed(rig.node, "order")
+    _, out, err = await typed(rig.node, "list", "order")
     assert ("by jwt:art: month [2J end" in out, err) == (True, transcribed())
     assert (await typed(rig.node, "auto", "order", "off"))[1] == transcribed("order")
 
@@ -188,12 +188,10 @@ async def test_a_workflow_may_share_a_subcommand_name_and_usage_errors_are_expla
     await rig.art.register_workflow(order(), workflow_id="show")
     for words, status, says in (
         ("list show", 0, transcribed("show@1")),
-        ("-- show", 0, transcribed("show@1")),
-        ("show", 2, transcribed("optimizations list show")),
-        ("shwo order 1", 2, transcribed("'show'")),
-        ("order try 1", 2, transcribed("optimizations try order 1")),
-        ("order@1", 2, transcribed("order")),
-        ("none", 4, transcribed("workflows list")),
+        ("show", 2, transcribed("WORKFLOW")),
+        ("shwo order 1", 2, transcribed("optimizations show")),
+        ("list order@1", 2, transcribed("order")),
+        ("list none", 4, transcribed("workflows list")),
         ("show order 9", 4, transcribed(9)),
         ("what-if order --rate twice", 2, transcribed("x2")),
         ("what-if order --rate x200", 4, transcribed("--rate", 100)),

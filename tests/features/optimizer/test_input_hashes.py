@@ -120,8 +120,10 @@ def test_hashes_are_removed_from_tables_and_history_when_the_workflow_is_classif
         (ann, bob, again), others = hashes("order"), hashes("other")
         assert ann == again
         assert len({ann, bob, *others}) == 4
-        assert run_cli("data", "mark", "order", "--subject", "inputs.email", node=served).returncode == 0
-        assert run_cli("data", "reseal", "order", node=served).returncode == 0
+        assert (
+            run_cli("privacy", "classify", "order", "--subject", "inputs.email", node=served).returncode == 0
+        )
+        assert run_cli("privacy", "reclassify", "order", node=served).returncode == 0
         run("order", "ann")
         assert (hashes("order"), hashes("other")) == ([], others)
         assert found_in_files(tmp_path / "n", ann) == []

@@ -69,7 +69,7 @@ def listed(node, address, typed, id, case):
         list(map(one, range(case.alone)))
         list(pool.map(one, range(case.alone, case.count)))
     wait_fresh(node)
-    answer = json.loads(typed("optimize", id, "--json"))
+    answer = json.loads(typed("workflows", "optimizations", "list", id, "--json"))
     assert (answer["executions"], answer["problems"]) == (case.count, [])
     for each in answer["suggestions"]:
         print(f"{id}: {each['title']} | {each['promise']['text']} | {each['evidence']['text']}")
@@ -87,8 +87,8 @@ def test_a_seeded_fault_is_listed_with_its_diff_predicted_range_and_evidence_que
     assert len(found) == 1
     promise, evidence = found[0]["promise"], found[0]["evidence"]
     assert promise["low"] <= promise["high"] <= promise["before"]
-    assert promise["text"] in typed("optimize", id)
-    shown = typed("optimize", "show", id, str(found[0]["number"]))
+    assert promise["text"] in typed("workflows", "optimizations", "list", id)
+    shown = typed("workflows", "optimizations", "show", id, str(found[0]["number"]))
     assert re.search(rf"^ *[-+~] .*{changed}", shown, re.MULTILINE)
     pasted = next(shlex.shlex(shown.partition("thaiyyal-node analytics sql ")[2], posix=True))
     assert json.loads(typed("analytics", "sql", pasted, "--json"))["rows"] == evidence["rows"]

@@ -67,7 +67,7 @@ def test_a_node_without_a_region_shows_a_setup_hint_and_otherwise_omits_regions(
 ) -> None:
     with running_cluster(tmp_path, voters=1, options=("--slots", "1")) as cluster:
         node = cluster.leader()
-        shown = run_cli("regions", node=node)
+        shown = run_cli("cluster", "regions", "list", node=node)
         assert (shown.returncode, shown.stdout) == (0, "")
         assert shown.stderr == transcribed("--region")
         assert "region" not in json.dumps(node.request("GET", "/v1/cluster/members"))
@@ -81,7 +81,7 @@ def test_a_worker_shows_all_regions_with_their_round_trips_and_the_verdict(clust
         worker,
         lambda found: found.survives_any_loss and all(len(r.round_trips_ms) == 2 for r in found.regions),
     )
-    shown = re.sub(r"[\d.]+ ms", "MS", run_cli("regions", node=worker).stdout).splitlines()
+    shown = re.sub(r"[\d.]+ ms", "MS", run_cli("cluster", "regions", "list", node=worker).stdout).splitlines()
     assert [line.split() for line in shown[:4]] == [
         ["REGION", "NODES", "VOTERS", "LEADS", "TASKS/S", "eu", "us", "ap"],
         ["eu", "1", "1", "yes", "0", "-", "MS", "MS"],
@@ -101,7 +101,7 @@ def test_members_have_region_and_witness_as_fields_and_only_their_own_labels(clu
     assert members["ap"] == ("ap", True, "voter", {})
     rooms = cluster.leader().request("GET", "/v1/autoscale/work")["nodes"]
     assert "=" not in json.dumps(rooms)
-    shown = run_cli("members", node=cluster.leader()).stdout.splitlines()
+    shown = run_cli("cluster", "members", node=cluster.leader()).stdout.splitlines()
     assert sorted(line.split("\t")[-1] for line in shown) == ["ap (witness)", "eu", "us", "us"]
 
 
@@ -127,25 +127,25 @@ def test_invalid_regions_and_drill_durations_are_rejected(cluster: Cluster) -> N
 
 def test_a_drain_can_be_awaited_shown_and_cancelled(cluster: Cluster) -> None:
     node = cluster.nodes["eu"]
-    drained = json.loads(run_cli("regions", "drain", "eu", "--wait", "--json", node=node).stdout)
+    drained = json.loads(run_cli("cluster", "regions", "drain", "eu", "--wait", "--json", node=node).stdout)
     assert (drained["drained"], drained["leads"]) == (True, False)
     assert [(each.name, each.leads) for each in view(node).regions if each.drain] == [("eu", False)]
-    assert run_cli("regions", "undrain", "eu", node=node).returncode == 0
+    assert run_cli("cluster", "regions", "undrain", "eu", node=node).returncode == 0
     assert not any(each.drain for each in view(node).regions)
 
 
 def test_a_drill_needs_confirmation_and_can_be_ended_from_another_region(cluster: Cluster) -> None:
     node = cluster.nodes["us"]
     until(node, lambda found: found.survives_any_loss)
-    unasked = run_cli("regions", "drill", "ap", "--for", "10m", node=node)
+    unasked = run_cli("cluster", "regions", "drill", "ap", "--for", "10m", node=node)
     assert (unasked.returncode, view(node).drills) == (2, ())
     assert unasked.stderr == transcribed("ap", "10 min")
-    begun = run_cli("regions", "drill", "ap", "--for", "10m", "--yes", "--detach", node=node)
-    assert "regions drill ap --end" in begun.stderr
+    begun = run_cli("cluster", "regions", "drill", "ap", "--for", "10m", "--yes", "--detach", node=node)
+    assert "cluster regions drill ap --end" in begun.stderr
     until(node, lambda found: found.regions[-1].status == "silent")
     # The leader records the pause and then the repeated tasks. Each adds a clause to the report.
     until(node, lambda found: found.drill.pause_s is not None and ";" in found.drill.detail)
-    ended = run_cli("regions", "drill", "ap", "--end", node=node)
+    ended = run_cli("cluster", "regions", "drill", "ap", "--end", node=node)
     assert ended.returncode == 0
     assert mask_user(ended.stdout) == transcribed("ap")
 
@@ -156,16 +156,18 @@ def test_the_command_survives_its_node_going_silent_and_ctrl_c_says_the_drill_co
 ) -> None:
     node = cluster.leader()
     region = until(node, lambda found: found.survives_any_loss).answered_in
-    words = ("regions", "drill", region, "--for", "30s", "--yes", "--node", node.address)
+    words = ("cluster", "regions", "drill", region, "--for", "30s", "--yes", "--node", node.address)
     with subprocess.Popen([*AS_SCRIPT, *words], stderr=subprocess.PIPE, text=True) as first:
         until(node, lambda found: found.leader_id is None and found.drill)
         first.send_signal(signal.SIGINT)
         assert f"drill {region} --end" in first.communicate(timeout=30)[1]
     assert first.returncode == 130
-    refusal = run_cli("regions", "drill", region, "--end", node=node).stderr
+    refusal = run_cli("cluster", "regions", "drill", region, "--end", node=node).stderr
     assert re.sub(rf"\b{region}\b", "<region>", refusal) == transcribed()
     assert re.search(rf"\bdrill\b[^.]*\b{region}\b", node.request("GET", "/v1/cluster")["next"])
-    report = json.loads(run_cli("regions", "drill", region, "--follow", "--json", node=node).stdout)
+    report = json.loads(
+        run_cli("cluster", "regions", "drill", region, "--follow", "--json", node=node).stdout
+    )
     assert (report["outcome"], report["not_as_before"]) == ("completed", [])
     assert report["pause_s"] > 0
 

@@ -204,9 +204,12 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
             return
 
         for words in (
-            ("get", ended.id),
-            ("list",),
-            ("history", ended.id),
+            ("executions", "show", ended.id),
+            (
+                "executions",
+                "list",
+            ),
+            ("executions", "history", ended.id),
             ("workflows", "show", f"w{worker.host}"),
         ):
             done = rig.command(worker, *words)

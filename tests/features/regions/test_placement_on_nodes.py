@@ -44,7 +44,7 @@ def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_
         [reason] = client.why(ids[-1])["reasons"]
         assert (reason["code"], reason["detail"]["region"]) == ("workers_full", "us-east")
         assert "us-east" in run_cli("why", ids[-1], node=node).stdout
-        assert re.search(r"\b1 \(1\b.*us-east", run_cli("queues", "list", node=node).stdout)
+        assert re.search(r"\b1 \(1\b.*us-east", run_cli("cluster", "queues", "list", node=node).stdout)
         assert client.autoscale()["total"]["backlog_by_region"] == {"us-east": 1}
         assert [(need["labels"], need["region"]) for need in client.autoscale_work()["needs"]] == [
             ({}, "us-east")
@@ -74,13 +74,13 @@ def test_ten_chained_steps_wait_for_ten_commits_and_remote_tasks_also_for_round_
         # These checks need a real distance. The event loop counts whole milliseconds, so loopback can measure as 0.
         far = client.run(chain(2, prefer=["us-east"]))
         assert far.waited_for_regions_s > 0
-        shown = rig.command(rig.leader(), "get", far.id).stdout.splitlines()
+        shown = rig.command(rig.leader(), "executions", "show", far.id).stdout.splitlines()
         assert [line for line in shown if re.search(r"\d\.\d+ s .*region", line)] == [transcribed()]
         response = client.graphql(f'{{ execution(id: "{far.id}") {{ waitedForRegionsS }} }}')
         assert str(far.waited_for_regions_s) in str(response)
         bundle = tmp_path / "far.tnx"
         assert rig.command(rig.leader(), "debug", far.id, "--export", str(bundle)).returncode == 0
-        assert run_cli("replay", str(bundle), "--load", MODULE).returncode == 0
+        assert run_cli("debug", "replay", str(bundle), "--load", MODULE).returncode == 0
 
         rig.lose("eu-west")
         with rig.client(rig.leader(outside="eu-west")) as other:

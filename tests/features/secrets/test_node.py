@@ -111,7 +111,7 @@ def test_a_malformed_field_does_not_crash_the_runner(served, folder, request, va
 
 
 def test_a_secret_is_set_from_a_file_as_windows_saves_it(served):
-    words = ["secret", "set", "saved", "--node", served.address]
+    words = ["secrets", "set", "saved", "--node", served.address]
     for encoding in ("utf-8-sig", "utf-16"):
         assert CliRunner().invoke(commands, words, f"pä {encoding}\r\n".encode(encoding)).exit_code == 0
         assert read(served, "{{ secrets.saved }}") == f"pä {encoding}"
@@ -136,7 +136,7 @@ def test_stored_and_linked_secrets_share_one_namespace(served):
         client.set_secret("both", "is-kept")
         with pytest.raises(ApiError, check=transcribed("both")):
             client.unlink_secret("both")
-        assert run_cli("secret", "link", "both", "file:db/password", node=served).returncode == 0
+        assert run_cli("secrets", "link", "both", "file:db/password", node=served).returncode == 0
         assert (places(), read(served, "{{ secrets.both }}")) == (["file:db/password"], "of-the-database")
         assert served.request("POST", "/v1/encryption/rewrap")["rewrapped"] == 0
         client.set_secret("both", "is-kept-again")

@@ -80,7 +80,14 @@ def test_index_and_delete_print_json(served: EmbeddedNode, keeper: CatalogueFold
 
 def test_ssh_keygen_verifies_a_catalogue_that_the_command_signed(keeper: CatalogueFolder, tmp_path: Path):
     done = run_cli(
-        "catalogues", "seal", str(keeper.folder), "--sign", str(keeper.key.path), "--expires", "30d"
+        "templates",
+        "catalogues",
+        "index",
+        str(keeper.folder),
+        "--sign",
+        str(keeper.key.path),
+        "--expires",
+        "30d",
     )
     assert done.returncode == 0, done.stderr
     assert "number 2, 2 templates" in done.stderr
@@ -95,11 +102,16 @@ def test_ssh_keygen_verifies_a_catalogue_that_the_command_signed(keeper: Catalog
 def test_nothing_is_written_if_a_symlink_is_found_or_signing_fails(keeper: CatalogueFolder):
     before = keeper.files()
     done = run_cli(
-        "catalogues", "seal", str(keeper.folder), "--sign", str(keeper.folder / "weekly/README.md")
+        "templates",
+        "catalogues",
+        "index",
+        str(keeper.folder),
+        "--sign",
+        str(keeper.folder / "weekly/README.md"),
     )
     assert (done.returncode, keeper.files()) == (1, before)
     (keeper.folder / "weekly/key").symlink_to(keeper.key.path)
-    done = run_cli("catalogues", "seal", str(keeper.folder))
+    done = run_cli("templates", "catalogues", "index", str(keeper.folder))
     assert (done.returncode, keeper.files()["catalogue.json"]) == (1, before["catalogue.json"])
     assert done.stderr == transcribed("weekly/key")
 
@@ -110,7 +122,9 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
     folder, first = str(keeper.folder), keeper.files()
     keeper.write(files_of("page", readme="<script>alert(1)</script>"))
     keeper.seal()
-    added = run_cli("catalogues", "add", "team", folder, "--key", str(keeper.key.public_path), node=served)
+    added = run_cli(
+        "templates", "catalogues", "create", "team", folder, "--key", str(keeper.key.public_path), node=served
+    )
     fingerprint = keeper.key.fingerprint
     assert added.stderr.replace(fingerprint, "<key>") == transcribed(2, "<key>", "page/README.md")
     good = gallery(served, "team")
@@ -118,14 +132,14 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
     assert good[0]["signer"]["fingerprint"] == keeper.key.fingerprint
 
     def is_refused(*values: object) -> None:
-        done = run_cli("catalogues", "refresh", "team", folder, node=served)
+        done = run_cli("templates", "catalogues", "refresh", "team", folder, node=served)
         assert done.returncode != 0
         why = next(
             each for each in served.request("GET", "/v1/catalogues")["catalogues"] if each["name"] == "team"
         )["problem"]
         assert re.sub(r"SHA256:[\w+/]+", "<key>", why) == transcribed(*values)
         assert why in " ".join(done.stderr.split())
-        assert why in run_cli("catalogues", "list", node=served).stdout
+        assert why in run_cli("templates", "catalogues", "list", node=served).stdout
         assert gallery(served, "team") == good
 
     keeper.write({"greeting/README.md": b"Changed"})
@@ -140,14 +154,16 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
     keeper.seal()
     is_refused(2)
     keeper.seal()
-    renewed = json.loads(run_cli("catalogues", "refresh", "team", folder, "--json", node=served).stdout)
+    renewed = json.loads(
+        run_cli("templates", "catalogues", "refresh", "team", folder, "--json", node=served).stdout
+    )
     assert (renewed["number"], renewed["problem"], gallery(served, "team")[0]["readme"]) == (
         3,
         None,
         "Changed",
     )
-    assert "page/README.md" in run_cli("catalogues", "show", "team", node=served).stdout
-    assert run_cli("catalogues", "remove", "team", node=served).returncode == 0
+    assert "page/README.md" in run_cli("templates", "catalogues", "show", "team", node=served).stdout
+    assert run_cli("templates", "catalogues", "delete", "team", node=served).returncode == 0
     assert not served.request("GET", "/v1/templates?q=greet+colleague&tag=people")["total"]
     records = served.request("GET", "/v1/audit?target=team")["records"]
     done = [each["action"] for each in records if each.get("outcome", "done") == "done"]
@@ -282,8 +298,13 @@ def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(
     with embedded_node(tmp_path / "old") as old, old.client() as client:
         client.catalogues.add("team", "flows", files=keeper.files(), key=keeper.key.public)
         before = gallery(old, "team")
-        assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
-    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "backup"), node=old).returncode == 0
+    assert (
+        run_cli(
+            "cluster", "restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")
+        ).returncode
+        == 0
+    )
     with embedded_node(tmp_path / "new") as new:
         assert gallery(new, "team") == before
 

@@ -68,7 +68,7 @@ class TemplateNode:
 
     def publish(self, name: str, files: Any) -> None:
         put(self.folder, name, files)
-        self.says(f"catalogues refresh team {self.folder}")
+        self.says(f"templates catalogues refresh team {self.folder}")
 
     def gives(self, id: str) -> Any:
         return self.client.run(workflow_id=id).final_output
@@ -116,13 +116,13 @@ def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TemplateNode]:
         put(home / "team", name, files)
     with embedded_node(home / "data") as process, process.client() as client:
         found = TemplateNode(process, client, home / "team")
-        found.says(f"catalogues add team {found.folder}")
+        found.says(f"templates catalogues create team {found.folder}")
         yield found
 
 
 def test_search_try_and_use_lead_to_a_workflow_that_has_run(here: TemplateNode) -> None:
-    assert here.says("templates search shopping basket --ready").startswith("order\t")
-    assert here.says("templates try order") == transcribed("small")
+    assert here.says("templates list shopping basket --ready").startswith("order\t")
+    assert here.says("templates test order") == transcribed("small")
     assert here.says("templates use order --id prices") == transcribed("--id prices")
     sample = next(iter(here.client.templates.get("order")["samples"].values()))
     result = here.client.run(workflow_id="prices", inputs=sample.get("inputs"))
@@ -237,7 +237,7 @@ def test_an_update_warns_of_a_staged_version_and_quotes_suggested_commands(here:
     files["template.json"]["parameters"]["odd"] = {"at": f"words.values.{odd}"}
     here.publish("odd", files)
     assert f"{odd}=…" in shlex.split(
-        here.says("templates use odd --no-try").partition("thaiyyal-node run")[2]
+        here.says("templates use odd --skip-tests").partition("thaiyyal-node run")[2]
     )
     here.change("odd", "words", **{odd: 2})
     held = here.client.get_workflow("odd").payload
@@ -284,12 +284,12 @@ def test_a_catalogue_cannot_supply_a_package_under_a_reserved_or_wrong_name(
         client.catalogues.add("own", "flows", files=files)
     monkeypatch.setenv("THAIYYAL_TENANT", tenant)
     assert here.says("templates use x", 1) == transcribed("THAIYYAL_TENANT=", tenant)
-    assert here.says("templates add-packages x", 1) == transcribed()
+    assert here.says("templates add-integrations x", 1) == transcribed()
 
 
 def test_a_workflow_stored_in_a_file_is_updated_there(here: TemplateNode, tmp_path: Path) -> None:
     file = tmp_path / "kept.yaml"
-    here.says(f"templates use greeting --id kept --output {file} --no-try")
+    here.says(f"templates use greeting --id kept --output {file} --skip-tests")
     here.says(f"templates use greeting --id kept --output {file}", 2)
     with pytest.raises(ApiError, match="not_found"):
         here.client.get_workflow("kept")
@@ -345,12 +345,12 @@ def test_a_third_party_package_comes_from_the_catalogue_through_its_lock_file(tm
     put(wheels.parent, "seven", {"workflow.json": workflow, "template.json": {"title": "Seven"}})
     with embedded_node(tmp_path / "data") as process, process.client() as client:
         here = TemplateNode(process, client, wheels.parent)
-        here.says(f"catalogues add team {here.folder}")
-        refusal = here.says("templates use seven --add-packages", 1)
+        here.says(f"templates catalogues create team {here.folder}")
+        refusal = here.says("templates use seven --add-integrations", 1)
         assert re.sub(r"\S+/pylock", "pylock", refusal) == transcribed("pylock.toml")
         (wheels / "pylock.toml").write_text(lock.format(wheel.name, sha256_of(wheel)))
-        here.says(f"catalogues refresh team {here.folder}")
-        added = run_cli("templates", "add-packages", "seven", "--json", node=process)
+        here.says(f"templates catalogues refresh team {here.folder}")
+        added = run_cli("templates", "add-integrations", "seven", "--json", node=process)
         assert json.loads(added.stdout) == {"template": "team/seven", "added": ["acme"]}
         here.says("templates use seven")
         assert here.gives("seven") == 7

@@ -37,7 +37,7 @@ class PublishingNode(TemplateNode):
     key: Key
 
     def token(self, role: str, tenant: str) -> str:
-        return self.says(f"access create {role}-{tenant} --role {role} --tenant {tenant}").split()[0]
+        return self.says(f"access tokens create {role}-{tenant} --role {role} --tenant {tenant}").split()[0]
 
     def ran(self, id: str, workflow: Any, **inputs: Any) -> str:
         self.client.register_workflow(workflow, workflow_id=id)
@@ -96,9 +96,7 @@ def contents(folder: Path) -> dict[Path, bytes]:
 def saved(folder: Path, workflow: Any, sample: Any = None) -> str:
     """Write the workflow and its sample to files, and return the command that publishes them."""
     write(folder, {"flow.json": json.dumps(workflow).encode(), "one.json": json.dumps(sample or {}).encode()})
-    return (
-        f"templates publish {folder}/flow.json --sample {folder}/one.json --to {folder}/flows --licence MIT"
-    )
+    return f"templates publish {folder}/flow.json --sample {folder}/one.json --output {folder}/flows --licence MIT"
 
 
 def test_a_workflow_is_published_signed_added_and_used_by_another_tenant(
@@ -113,7 +111,7 @@ def test_a_workflow_is_published_signed_added_and_used_by_another_tenant(
     desk.client.register_workflow(stock(desk.service), workflow_id="stock")
     whole, gap = run(desk.client, "stock", ["a"]), run(desk.client, "stock", ["a", "x", "b"])
     flows = tmp_path / "flows"
-    publish = f"templates publish stock --to {flows} --sign {desk.key.path}"
+    publish = f"templates publish stock --output {flows} --sign {desk.key.path}"
     first = f"{publish} --licence MIT --rename get_url=shop --execution {whole.id}"
     assert desk.says(f"{first} --yes", 1) == transcribed("get:error")
     shown = desk.says(f"{first} --execution gap={gap.id}", 2)
@@ -135,7 +133,7 @@ def test_a_workflow_is_published_signed_added_and_used_by_another_tenant(
     token = desk.token("admin", "shop")
     with monkeypatch.context() as patched, SyncClient(desk.process.address, token=token) as theirs:
         patched.setenv("THAIYYAL_API_TOKEN", token)
-        desk.says(f"catalogues add team {flows} --key {desk.key.public_path}")
+        desk.says(f"templates catalogues create team {flows} --key {desk.key.public_path}")
         desk.says(f"templates use team/stock --id ours -p shop={desk.service} -p told_to=cy@example.org")
         assert run(theirs, "ours", ["b", "a"]).final_output == {
             "to": "cy@example.org",
@@ -184,7 +182,7 @@ def test_a_sensitive_value_of_an_execution_is_rejected_until_it_is_replaced(
     desk: PublishingNode, tmp_path: Path
 ) -> None:
     id = desk.ran("greet", chain(set_step("hi", to="{{ inputs.to }}")), to="ann@acme-works.de", word=PLAIN)
-    publish = f"templates publish greet --to {tmp_path} --licence MIT --execution {id} --yes"
+    publish = f"templates publish greet --output {tmp_path} --licence MIT --execution {id} --yes"
     output = desk.says(publish, 1)
     assert output == transcribed("inputs.to", "inputs.word", "PHRASE")
     assert PLAIN not in output
@@ -205,7 +203,9 @@ def test_an_approval_a_failure_and_a_schedule_are_included(desk: PublishingNode,
     id = desk.client.start(workflow_id="ask").id
     desk.client.signal(id, "approval:ok", {"approved": False, "comment": "later"})
     assert desk.client.get(id, wait_s=60).status == "failed"
-    desk.says(f"templates publish ask --to {tmp_path} --licence MIT --execution {id} --schedule ask --yes")
+    desk.says(
+        f"templates publish ask --output {tmp_path} --licence MIT --execution {id} --schedule ask --yes"
+    )
     sample, about = read(tmp_path / "ask/samples/failed.json"), read(tmp_path / "ask/template.json")
     assert (sample["results"]["ok"]["comment"], sample["expect_error"]) == (
         "later",
@@ -226,7 +226,7 @@ def test_classified_values_are_omitted_even_for_an_authorized_reader(
     assert desk.client.get(classified).final_output == {"to": "DE-7788"}
     assert "7788" not in repr(desk.client.templates.sample_from(classified))
     publish = (
-        f"templates publish pay --to {tmp_path} --licence MIT --execution "
+        f"templates publish pay --output {tmp_path} --licence MIT --execution "
         f"{classified} --execution old={unclassified}"
     )
     output = desk.says(f"{publish} --yes", 1)
@@ -243,7 +243,8 @@ def test_the_classification_in_a_file_applies_to_an_unclassified_execution(
     id = desk.ran("open", workflow, iban="DE-7788")
     write(tmp_path, {"pay.json": json.dumps(workflow | {"inputs": {"iban": {"class": "payment"}}}).encode()})
     output = desk.says(
-        f"templates publish {tmp_path}/pay.json --to {tmp_path}/flows --licence MIT --execution {id} --yes", 1
+        f"templates publish {tmp_path}/pay.json --output {tmp_path}/flows --licence MIT --execution {id} --yes",
+        1,
     )
     assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", output)
     assert "7788" not in output

@@ -50,7 +50,7 @@ def calendars(office: ScheduleServer, command: Command) -> Command:
     """`thaiyyal-node schedules calendars ARGUMENTS`."""
 
     async def run(*arguments: str) -> Result:
-        return await command("calendars", *arguments, "--node", office.address)
+        return await command("schedules", "calendars", *arguments, "--node", office.address)
 
     return run
 
@@ -66,7 +66,7 @@ def written(path: Path, content: Any) -> str:
 async def test_put_prints_the_next_five_scheduled_times_in_the_schedule_zone(
     schedules: Command, tmp_path: Path
 ) -> None:
-    status, out, err = await schedules("put", "nightly", written(tmp_path / "s.json", NIGHTLY))
+    status, out, err = await schedules("set", "nightly", written(tmp_path / "s.json", NIGHTLY))
     assert status == 0
     assert out.splitlines() == [f"{day} 02:30" for day in (
         "Tue 2027-01-05", "Wed 2027-01-06", "Thu 2027-01-07", "Fri 2027-01-08", "Sat 2027-01-09")]  # fmt: skip
@@ -75,18 +75,18 @@ async def test_put_prints_the_next_five_scheduled_times_in_the_schedule_zone(
 
 async def test_put_accepts_the_output_of_show(schedules: Command, tmp_path: Path) -> None:
     options = ("--workflow", "report", "--every", "2w", "--from", "2027-01-04T08:00", "-i", "n=5")
-    await schedules("put", "a", *options, "--zone", "Asia/Bangkok")
+    await schedules("set", "a", *options, "--zone", "Asia/Bangkok")
     _, out, err = await schedules("show", "a")
     assert json.loads(out)["inputs"] == {"n": 5}
     assert "next: Mon 2027-01-18 08:00" in err
-    await schedules("put", "b", written(tmp_path / "s.json", out))
+    await schedules("set", "b", written(tmp_path / "s.json", out))
     assert json.loads((await schedules("show", "b")).out) == json.loads(out)
 
 
 async def test_a_file_may_be_yaml_as_editors_save_it(schedules: Command, tmp_path: Path) -> None:
     path = tmp_path / "nightly.yaml"
     path.write_text('# each night\nworkflow: report\nwhen: {cron: "0 2 * * *"}\n', encoding="utf-16")
-    status, out, err = await schedules("put", "nightly", str(path))
+    status, out, err = await schedules("set", "nightly", str(path))
     assert (status, out.splitlines()[0]) == (0, "Tue 2027-01-05 02:00")
     assert err == transcribed("UTC")
 
@@ -105,7 +105,7 @@ async def test_a_file_may_be_yaml_as_editors_save_it(schedules: Command, tmp_pat
 async def test_an_invalid_definition_is_reported_with_its_location_and_a_hint(
     schedules: Command, tmp_path: Path, content: Any, said: Transcribed
 ) -> None:
-    status, out, err = await schedules("put", "nightly", written(tmp_path / "s.json", content))
+    status, out, err = await schedules("set", "nightly", written(tmp_path / "s.json", content))
     assert status != 0
     assert out == ""
     assert err == said
@@ -113,12 +113,12 @@ async def test_an_invalid_definition_is_reported_with_its_location_and_a_hint(
 
 async def test_put_takes_a_file_or_options_and_not_both(schedules: Command, tmp_path: Path) -> None:
     for arguments in ((), ("--workflow", "report"), ("--cron", "0 2 * * *")):
-        status, _, err = await schedules("put", "nightly", *arguments)
+        status, _, err = await schedules("set", "nightly", *arguments)
         assert (status, err) == (2, transcribed())
     file = written(tmp_path / "s.json", NIGHTLY)
-    assert (await schedules("put", "nightly", file, "--cron", "0 3 * * *")).status == 2
+    assert (await schedules("set", "nightly", file, "--cron", "0 3 * * *")).status == 2
     status, _, err = await schedules(
-        "put", "nightly", "--workflow", "report", "--cron", *("0", "3", "*", "*", "*")
+        "set", "nightly", "--workflow", "report", "--cron", *("0", "3", "*", "*", "*")
     )
     assert (status, '--cron "0 2 * * *"' in err) == (2, True)
 
@@ -132,14 +132,14 @@ async def test_inputs_declared_as_strings_stay_strings(office: ScheduleServer, s
     async with Client(office.address) as client:
         await client.register_workflow(workflow, workflow_id="report")
     await schedules(
-        "put", "a", "--workflow", "report", "--cron", "0 2 * * *", "-i", "order=4711", "-i", "n=1"
+        "set", "a", "--workflow", "report", "--cron", "0 2 * * *", "-i", "order=4711", "-i", "n=1"
     )
     assert json.loads((await schedules("show", "a")).out)["inputs"] == {"order": "4711", "n": 1}
 
 
 async def test_a_webhook_prints_its_url(office: ScheduleServer, schedules: Command, tmp_path: Path) -> None:
     hook = {"workflow": "report", "when": {"hook": True}}
-    _, out, _ = await schedules("put", "paid", written(tmp_path / "s.json", hook))
+    _, out, _ = await schedules("set", "paid", written(tmp_path / "s.json", hook))
     assert out.startswith(f"{office.address}/v1/hooks/default/paid/")
     assert out.strip() in (await schedules("show", "paid")).err
 
@@ -147,10 +147,10 @@ async def test_a_webhook_prints_its_url(office: ScheduleServer, schedules: Comma
 async def test_next_marks_clock_changes_closed_and_moved_days(
     schedules: Command, calendars: Command, tmp_path: Path
 ) -> None:
-    await calendars("put", "office", "--open", "MON-SAT", "--closed", "2027-03-26 Good Friday")
+    await calendars("set", "office", "--open", "MON-SAT", "--closed", "2027-03-26 Good Friday")
     file = written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"})
-    await schedules("put", "nightly", file)
-    _, out, _ = await schedules("next", "nightly", "--until", "2027-03-29")
+    await schedules("set", "nightly", file)
+    _, out, _ = await schedules("next", "nightly", "--before", "2027-03-30")
     found = dict(line.split("\t") for line in out.splitlines())
     assert found["Fri 2027-03-26 02:30"] == "skipped: Good Friday"
     assert found["Sat 2027-03-27 02:30"] == ""
@@ -159,10 +159,10 @@ async def test_next_marks_clock_changes_closed_and_moved_days(
 
 
 async def test_a_long_list_of_scheduled_times_can_be_continued(schedules: Command) -> None:
-    await schedules("put", "hourly", "--workflow", "report", "--cron", "0 * * * *")
-    _, _, err = await schedules("next", "hourly", "--until", "2027-01-05", "--limit", "2")
+    await schedules("set", "hourly", "--workflow", "report", "--cron", "0 * * * *")
+    _, _, err = await schedules("next", "hourly", "--before", "2027-01-06", "--limit", "2")
     start = err.split()[-1]
-    _, out, _ = await schedules("next", "hourly", "--limit", "1", "--from", start)
+    _, out, _ = await schedules("next", "hourly", "--limit", "1", "--since", start)
     assert out == "Mon 2027-01-04 11:00\n"
 
 
@@ -194,8 +194,8 @@ def test_a_time_within_the_next_minute_is_not_shown_as_now() -> None:
 async def test_the_list_shows_that_the_next_scheduled_time_will_be_skipped(
     schedules: Command, calendars: Command, tmp_path: Path
 ) -> None:
-    await calendars("put", "office", "--open", "MON")
-    await schedules("put", "nightly", written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"}))
+    await calendars("set", "office", "--open", "MON")
+    await schedules("set", "nightly", written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"}))
     assert "closed" in (await schedules("list")).out.split("\t")[2]
     assert (await schedules("log", "nightly")).err == transcribed("Tue 2027-01-05 02:30")
 
@@ -212,7 +212,7 @@ def test_a_moved_scheduled_time_shows_its_new_start() -> None:
 async def test_show_says_why_a_schedule_cannot_start_any_more(
     office: ScheduleServer, schedules: Command
 ) -> None:
-    await schedules("put", "a", "--workflow", "report", "--cron", "0 2 * * *")
+    await schedules("set", "a", "--workflow", "report", "--cron", "0 2 * * *")
     assert (await schedules("show", "a")).err == transcribed()
     workflow = {"inputs": {"day": {"type": "string", "required": True}}, "nodes": [], "edges": []}
     async with Client(office.address) as client:
@@ -226,9 +226,9 @@ async def test_show_says_why_a_schedule_cannot_start_any_more(
 async def test_the_shell_completes_names(
     office: ScheduleServer, schedules: Command, calendars: Command
 ) -> None:
-    await calendars("put", "office", "--open", "MON-FRI")
+    await calendars("set", "office", "--open", "MON-FRI")
     for name in ("nightly", "weekly"):
-        await schedules("put", name, "--workflow", "report", "--cron", "0 2 * * *")
+        await schedules("set", name, "--workflow", "report", "--cron", "0 2 * * *")
 
     def completed(*words: str, incomplete: str = "") -> list[str]:
         shell = BashComplete(cli, {}, "thaiyyal-node", "X")
@@ -238,7 +238,7 @@ async def test_the_shell_completes_names(
     complete = partial(asyncio.to_thread, completed)
     assert await complete("schedules", "log", *node) == ["nightly", "weekly"]
     assert await complete("schedules", "log", *node, incomplete="w") == ["weekly"]
-    assert await complete("calendars", "show", *node) == ["office"]
+    assert await complete("schedules", "calendars", "show", *node) == ["office"]
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         assert await complete("schedules", "log", "--node", str(silent.getsockname()[1])) == []
@@ -250,7 +250,7 @@ async def test_the_shell_completes_names(
 async def test_the_log_has_a_line_for_equal_decisions_in_a_row(
     office: ScheduleServer, schedules: Command
 ) -> None:
-    await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
+    await schedules("set", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
     _, out, err = await schedules("log", "nightly")
     assert (out, err) == ("", transcribed("Tue 2027-01-05 02:00"))
     _, _, err = await schedules("pause", "nightly", "--reason", "stocktaking")
@@ -267,7 +267,7 @@ async def test_the_log_has_a_line_for_equal_decisions_in_a_row(
 async def test_the_log_is_paginated_and_shows_how_to_run_the_last_missed_time(
     office: ScheduleServer, schedules: Command
 ) -> None:
-    await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
+    await schedules("set", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
     key, moment = ("default", "nightly"), datetime(2027, 1, 3, 2, tzinfo=UTC).timestamp()
     place = SCHEDULE_PROGRESS.of(office.leader.state)[key]
     moved = commands.SchedulePosition(place.mark, place.start, place.time, place.rules)
@@ -315,7 +315,7 @@ def test_a_run_that_waits_and_lets_others_be_skipped_is_named() -> None:
 
 
 async def test_run_waits_for_the_result_unless_it_is_told_not_to(schedules: Command) -> None:
-    await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
+    await schedules("set", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
     status, out, _ = await schedules("run", "nightly")
     assert (status, "result    5" in out) == (0, True)
     time = ("--time", "2027-01-03T02:00")
@@ -328,7 +328,7 @@ async def test_run_waits_for_the_result_unless_it_is_told_not_to(schedules: Comm
 async def test_a_run_that_lacks_its_event_says_where_to_take_one(schedules: Command, tmp_path: Path) -> None:
     inputs = {"event": "{{ schedule.event }}"}
     hook = {"workflow": "report", "when": {"hook": True}, "inputs": inputs}
-    await schedules("put", "push", written(tmp_path / "push.json", hook))
+    await schedules("set", "push", written(tmp_path / "push.json", hook))
     status, _, err = await schedules("run", "push")
     assert (status, "schedules run NAME --delivery ID" in err) == (4, True)
 
@@ -346,7 +346,7 @@ async def test_an_unknown_name_is_rejected_with_a_hint_to_the_list_command(
 
 async def test_json_is_what_the_api_says(schedules: Command, tmp_path: Path) -> None:
     file = written(tmp_path / "s.json", NIGHTLY)
-    assert json.loads((await schedules("put", "nightly", file, "--json")).out)["definition"] == NIGHTLY
+    assert json.loads((await schedules("set", "nightly", file, "--json")).out)["definition"] == NIGHTLY
     assert json.loads((await schedules("list", "--json")).out)["items"][0]["name"] == "nightly"
     [due] = json.loads((await schedules("next", "nightly", "--limit", "1", "--json")).out)["items"]
     assert due == {"time": "2027-01-05T02:30:00+01:00"}
@@ -388,7 +388,7 @@ async def test_import_replaces_another_schedule_only_when_it_is_asked_to(
 ) -> None:
     crontab = written(tmp_path / "crontab", "0 2 * * * thaiyyal-node run --id report")
     options = (crontab, "--zone", "Europe/Berlin")
-    await schedules("put", "report", "--workflow", "report", "--cron", "0 3 * * *")
+    await schedules("set", "report", "--workflow", "report", "--cron", "0 3 * * *")
     status, out, _ = await schedules("import", *options, "--json")
     assert (status, json.loads(out)[0]["became"]) == (1, "kept")
     assert json.loads((await schedules("show", "report")).out)["when"]["cron"] == "0 3 * * *"
@@ -411,32 +411,34 @@ async def test_import_counts_the_crontab_lines_that_would_still_start_a_workflow
 
 
 async def test_a_backfill_shows_its_plan_first_and_starts_nothing_without_a_yes(schedules: Command) -> None:
-    await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
-    span = ("nightly", "--from", "2026-12-01", "--to", "2027-01-01", "--max", "4")
-    status, out, err = await schedules("backfill", *span, "--dry-run")
+    await schedules("set", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
+    span = ("nightly", "--since", "2026-12-01", "--before", "2027-01-01", "--max", "4")
+    status, out, err = await schedules("backfills", "create", *span, "--dry-run")
     lines = out.splitlines()
     assert (status, lines[0], lines[-2:]) == (0, "Tue 2026-12-01 02:00", ["…", "Thu 2026-12-31 02:00"])
     assert err == transcribed(31, 4)
-    status, _, err = await schedules("backfill", *span)
+    status, _, err = await schedules("backfills", "create", *span)
     assert (status, "--yes" in err) == (2, True)
     assert (await schedules("backfills", "list", "nightly")).err == transcribed()
-    _, out, _ = await schedules("backfill", *span, "--yes")
+    _, out, _ = await schedules("backfills", "create", *span, "--yes")
     id = out.splitlines()[-1]
     assert (await schedules("backfills", "list", "nightly")).out.split("\t")[:3] == [id, "running", "0/31"]
 
 
 async def test_a_long_backfill_plan_does_not_show_a_middle_time_as_the_last_one(schedules: Command) -> None:
-    await schedules("put", "often", "--workflow", "report", "--cron", "*/5 * * * *")
-    span = ("often", "--from", "2026-12-01", "--to", "2027-01-01", "--dry-run")
-    _, out, err = await schedules("backfill", *span)
+    await schedules("set", "often", "--workflow", "report", "--cron", "*/5 * * * *")
+    span = ("often", "--since", "2026-12-01", "--before", "2027-01-01", "--dry-run")
+    _, out, err = await schedules("backfills", "create", *span)
     assert out.splitlines()[-2:] == ["Tue 2026-12-01 00:45", "…"]
     assert "8,928 runs" in err
 
 
 async def test_a_backfill_is_paused_resumed_and_cancelled_without_typing_its_id(schedules: Command) -> None:
-    await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
+    await schedules("set", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
     for _ in range(2):
-        await schedules("backfill", "nightly", "--from", "2026-12-01", "--to", "2027-01-01", "--yes")
+        await schedules(
+            "backfills", "create", "nightly", "--since", "2026-12-01", "--before", "2027-01-01", "--yes"
+        )
     _, out, _ = await schedules("backfills", "list", "nightly", "--json")
     newest, oldest = (each["id"] for each in json.loads(out))
     status, _, err = await schedules("backfills", "pause", "nightly")
@@ -449,9 +451,9 @@ async def test_a_backfill_is_paused_resumed_and_cancelled_without_typing_its_id(
 
 
 async def test_a_backfill_of_nothing_is_an_error(schedules: Command) -> None:
-    await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
+    await schedules("set", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
     status, _, err = await schedules(
-        "backfill", "nightly", "--from", "2027-06-01", "--to", "2027-07-01", "--yes"
+        "backfills", "create", "nightly", "--since", "2027-06-01", "--before", "2027-07-01", "--yes"
     )
     assert (status, err) == (1, transcribed())
 
@@ -468,10 +470,10 @@ async def test_a_calendar_is_made_of_options_and_shows_its_closed_days(
         f"{days[1]}/{days[2]} works holiday",
         f"{days[2]}T18:00/{days[2]}T20:00 freeze",
     )
-    status, out, err = await calendars("put", "office", "--open", "MON-FRI", "--closed", closed[0])
+    status, out, err = await calendars("set", "office", "--open", "MON-FRI", "--closed", closed[0])
     assert (status, out) == (0, f"{days[0]:%a %F}\tfair\n")
     assert err == transcribed("office", "MON-FRI")
-    await calendars("put", "office", "--add", "--closed", closed[1], "--closed", closed[2])
+    await calendars("set", "office", "--add", "--closed", closed[1], "--closed", closed[2])
     _, out, _ = await calendars("show", "office")
     assert out.splitlines() == [
         f"{days[0]:%a %F}\tfair",
@@ -516,7 +518,7 @@ async def test_a_calendar_that_another_program_has_written_is_shown_as_a_node_re
 
 async def test_a_closed_day_is_over_when_the_next_one_begins(calendars: Command) -> None:
     today = datetime.now().astimezone().date()
-    await calendars("put", "office", "--closed", f"{today - timedelta(days=1)}", "--closed", f"{today} fair")
+    await calendars("set", "office", "--closed", f"{today - timedelta(days=1)}", "--closed", f"{today} fair")
     assert (await calendars("show", "office")).out == f"{today:%a %F}\tfair\n"
 
 
@@ -525,26 +527,26 @@ async def test_adding_days_after_the_end_of_a_calendar_does_not_extend_it(
 ) -> None:
     async with Client(office.address) as client:
         await client.calendars.put("office", {"open": ["MON"], "until": "2020-12-31"})
-    status, out, err = await calendars("put", "office", "--add", "--closed", "2099-12-24 Eve")
+    status, out, err = await calendars("set", "office", "--add", "--closed", "2099-12-24 Eve")
     assert (status, out) == (0, "Thu 2099-12-24\tEve\n")
     assert err == transcribed("2020-12-31", "--last-day DATE")
-    await calendars("put", "office", "--add", "--until", "2099-12-31")
+    await calendars("set", "office", "--add", "--last-day", "2099-12-31")
     definition = json.loads((await calendars("show", "office", "--json")).out)["definition"]
     assert definition == {
         "open": ["MON"],
         "closed": [{"on": "2099-12-24", "why": "Eve"}],
         "until": "2099-12-31",
     }
-    assert (await calendars("put", "office", "--until", "2099-12-31")).status == 2
+    assert (await calendars("set", "office", "--last-day", "2099-12-31")).status == 2
 
 
 async def test_doctor_warns_before_a_calendar_in_use_ends(
     office: ScheduleServer, schedules: Command, calendars: Command, command: Command, tmp_path: Path
 ) -> None:
     end = datetime.now().astimezone().date() + timedelta(days=50)
-    await calendars("put", "office", "--open", "MON-FRI", "--until", str(end))
+    await calendars("set", "office", "--open", "MON-FRI", "--last-day", str(end))
     assert str(end) not in (await command("doctor", "--node", office.address)).out
-    await schedules("put", "nightly", written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"}))
+    await schedules("set", "nightly", written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"}))
     _, out, _ = await command("doctor", "--node", office.address)
     assert [line for line in out.splitlines() if str(end) in line] == [transcribed("office", "nightly")]
     assert "thaiyyal-node schedules calendars set office" in out

@@ -211,7 +211,7 @@ def test_an_imported_workflow_works_with_its_own_webhook_and_with_a_default_one(
     source.write_text(
         json.dumps({"name": "Take orders", "nodes": [hook | {"typeVersion": 2}], "connections": {}})
     )
-    tenant.cli("import", str(source), "--output", str(tmp_path))
+    tenant.cli("workflows", "import", str(source), "--output", str(tmp_path))
     assert tenant.cli("workflows", "register", str(tmp_path / "take-orders.json")).returncode == 0
     own = tenant.cli("schedules", "set", "own", str(tmp_path / "take-orders.schedule.json")).stdout.strip()
     for url in (own, webhook(tenant, workflow="take-orders", wait_for_result=True)):

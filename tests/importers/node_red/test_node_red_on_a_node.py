@@ -42,7 +42,7 @@ def test_one_workflow_sums_the_messages_of_another_and_a_webhook_returns_the_sum
         user.connect("hall", "mqtt", broker.secured())
         for id in ("tank-fill", "tank-level", "tank-sum"):
             user.command(f"workflows register {tmp_path}/{id}.json")
-            user.command(f"schedules put {id} {tmp_path}/{id}.schedule.json")
+            user.command(f"schedules set {id} {tmp_path}/{id}.schedule.json")
         eventually(lambda: "reading" in repr(user.client.schedules.get("tank-level")), what="the trigger")
         user.client.run(json.loads((tmp_path / "tank-fill.json").read_text()))
         hook = user.node.address + user.client.schedules.get("tank-sum").address

@@ -51,12 +51,12 @@ def cluster(shop, tmp_path_factory):
     folder = tmp_path_factory.mktemp("nodes")
     TLS.write(folder)
     (folder / "master.key").touch(0o600)
-    (folder / "master.key").write_text(run_cli("encryption", "new-key").stdout)
+    (folder / "master.key").write_text(run_cli("cluster", "encryption", "create-key").stdout)
     with running_cluster(
         folder, options=("--slots", "1", "--master-key-file", str(folder / "master.key"))
     ) as made:
         wheels = wheels_of("postgres", folder)
-        command(made, f"packages add thaiyyal-postgres --find-links {wheels} --no-index")
+        command(made, f"integrations add thaiyyal-postgres --find-links {wheels} --no-index")
         set_connection(made, "shop", shop.info.port, f"ca=@{folder}/ca.pem")
         yield made
         assert not any(PASSWORD in node.log_text() for node in made.nodes.values())
@@ -104,7 +104,7 @@ def test_a_retried_paged_copy_continues_at_the_failed_page(cluster, shop):
         failed = client.wait(client.start(json.loads(copy)).id, timeout_s=120)
         assert (failed.status, shop.execute("select count(*) from copied").fetchone()) == ("failed", (20,))
         shop.execute("alter table copied drop constraint early")
-        command(cluster, f"retry {failed.id}")
+        command(cluster, f"executions retry {failed.id}")
         assert client.wait(failed.id, timeout_s=120).status == "completed"
     assert shop.execute("select id from copied order by id").fetchall() == [(id,) for id in range(1, 31)]
 
@@ -121,7 +121,7 @@ def test_a_new_row_starts_an_execution(cluster, shop, tmp_path):
     (tmp_path / "orders.json").write_text(
         json.dumps(SCHEDULE | {"when": SCHEDULE["when"] | {"begin": str(first)}})
     )
-    command(cluster, f"schedules put orders {tmp_path}/orders.json")
+    command(cluster, f"schedules set orders {tmp_path}/orders.json")
     seen = "select order_id from lines where item = 'new' order by id"
     eventually(lambda: shop.execute(seen).fetchall() == [(first,), (first + 1,)], what="two lines")
 

@@ -107,7 +107,7 @@ def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
         options = issuer.options("admins=admin", "authors=author", "finance=viewer", "operators=operator")
         key = directory / "master.key"
         key.touch(0o600)
-        key.write_text(run_cli("encryption", "new-key").stdout)
+        key.write_text(run_cli("cluster", "encryption", "create-key").stdout)
         options += ("--master-key-file", str(key))
         with running_cluster(directory / "nodes", voters=3, workers=1, options=options) as cluster:
             office = Office(cluster, issuer, directory)
@@ -115,7 +115,7 @@ def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
             # The set-up uses a voter, because the worker would cache the state without rules for 5 s.
             assert office.types("art", "workflows register payout.json", "v0").status == 0
             (directory / "shop.cedar").write_text(RULES)
-            assert office.types("ada", "access rules put shop.cedar", "v0").status == 0
+            assert office.types("ada", "access rules set shop.cedar", "v0").status == 0
             worker, why = cluster.nodes["w0"], "/v1/access/why?permission=workflows:write&workflow=payout"
             eventually(lambda: worker.request("GET", why)["answer"] == "held", timeout_s=15, what="the rules")
             yield office
@@ -127,7 +127,7 @@ def test_every_node_plans_stores_shows_and_explains_policies(office: Office, at:
     (office.directory / "shop.cedar").write_text(text)
     status, _, err = office.types("ada", "access rules plan shop.cedar", at)
     assert (status, mask_numbers(err)) == (0, transcribed())
-    status, out, err = office.types("ada", "access rules put shop.cedar", at)
+    status, out, err = office.types("ada", "access rules set shop.cedar", at)
     assert (status, err, out.splitlines()[1]) == (
         0,
         transcribed(3),
@@ -144,7 +144,7 @@ def test_a_command_waits_until_its_change_request_is_approved(office: Office) ->
     with office.begun("art", "workflows register payout.json --wait") as waiting:
         request = pending_request_id(waiting)
         assert re.search(rf"{request}\tart\b.*\bpayout\b.*\b1\b", office.types("fay", "decisions", "v1").out)
-        assert office.types("fay", f"decisions agree {request}", "v2").err.replace(
+        assert office.types("fay", f"approvals approve {request}", "v2").err.replace(
             request, "<request>"
         ) == transcribed("<request>")
         assert ended(waiting)[:2] == (0, "payout version 2\n")
@@ -157,7 +157,7 @@ def test_an_interrupted_wait_prints_how_to_resume_it(office: Office) -> None:
         waiting.send_signal(signal.SIGINT)
         status, _, err = ended(waiting)
     assert (status, f"thaiyyal-node approvals wait {request}\n" in err) == (130, True), err
-    assert office.types("art", f"decisions withdraw {request}").status == 0
+    assert office.types("art", f"approvals withdraw {request}").status == 0
 
 
 def test_an_urgent_change_is_a_warning_until_it_is_approved(office: Office) -> None:
@@ -172,25 +172,25 @@ def test_an_urgent_change_is_a_warning_until_it_is_approved(office: Office) -> N
         True,
         True,
     )
-    assert office.types("fay", f"decisions agree {request}").status == 0
+    assert office.types("fay", f"approvals approve {request}").status == 0
     assert request not in office.types("", "doctor", "v0").out
 
 
 def test_a_secret_is_sent_again_after_approval(office: Office) -> None:
-    status, _, err = office.types("art", "secret set BANK", stdin="first-value")
+    status, _, err = office.types("art", "secrets set BANK", stdin="first-value")
     assert (status, err.replace(request_in(err), "<request>")) == (7, transcribed())
     request = request_in(err)
-    shown = office.types("fay", f"decisions show {request}").out
+    shown = office.types("fay", f"approvals show {request}").out
     assert ("PUT /v1/secrets/BANK\n" in shown, "first-value" in shown) == (True, False)
-    status, _, again = office.types("fay", f"decisions agree {request}")
+    status, _, again = office.types("fay", f"approvals approve {request}")
     assert (status, again.replace(request, "<request>")) == (0, transcribed("<request>", "jwt:art"))
-    assert office.types("art", f"decisions wait {request}")[::2] == (0, again)
+    assert office.types("art", f"approvals wait {request}")[::2] == (0, again)
     assert office.cluster.leader().request("GET", "/v1/secrets")["secrets"] == []
-    assert office.types("art", "secret set BANK", "v1", stdin="first-value").status == 0
-    with office.begun("art", "secret set BANK --wait", stdin="second-value") as waiting:
-        assert office.types("fay", f"decisions agree {pending_request_id(waiting)}").status == 0
+    assert office.types("art", "secrets set BANK", "v1", stdin="first-value").status == 0
+    with office.begun("art", "secrets set BANK --wait", stdin="second-value") as waiting:
+        assert office.types("fay", f"approvals approve {pending_request_id(waiting)}").status == 0
         assert ended(waiting)[::2] == (0, transcribed("{{ secrets.BANK }}"))
-    status, _, err = office.types("amy", "secret set BANK --urgent INC-813", stdin="third-value")
+    status, _, err = office.types("amy", "secrets set BANK --urgent INC-813", stdin="third-value")
     assert (status, re.sub(r"rq-\d+", "<request>", err)) == (0, transcribed("1 of finance", "secrets.BANK"))
 
 
@@ -200,7 +200,7 @@ def test_an_approval_is_decided_by_two_of_its_approvers(office: Office) -> None:
         id = client.start({"language": 2, "nodes": [step]}).id
         eventually(lambda: client.get(id).status == "waiting", what="the approval")
         assert office.types("ann", "decisions").out.startswith(f"{id}/boss\t")
-        agree = f"decisions agree {id}/boss"
+        agree = f"approvals approve {id}/boss"
         assert office.types("eve", agree).status == 4
         assert office.types("ann", agree, "v0").err == transcribed()
         assert office.types("ann", agree, "v1").status == 4

@@ -68,14 +68,14 @@ async def test_only_signed_workflows_are_registered_and_the_signer_is_recorded(
 
     assert await said(register, 4) == transcribed("refund.yaml.sig", "<ann's key>")
     for line in (
-        "access keys add ann ann",
+        "access keys create ann ann",
         register.replace("refund.yaml.sig", "ann"),
         register.replace("refund.yaml ", "ann "),
     ):
         refusal = await said(line, 2)
         assert refusal == transcribed("ann")
         assert ann.path.read_text().splitlines()[1] not in refusal
-    assert "<ann's key>" in await said("access keys add ann ann.pub")
+    assert "<ann's key>" in await said("access keys create ann ann.pub")
     assert await said(register) == transcribed("refund", 1, "ann")
     await said("workflows register old.yaml --id old")
     plan = voter.request("POST", "/v1/access/rules:plan", {"text": RULES[0]})
@@ -87,7 +87,7 @@ async def test_only_signed_workflows_are_registered_and_the_signer_is_recorded(
     monkeypatch.setenv("THAIYYAL_NODE", voter.address)
     assert "<ann's key>" in await said("access keys list")
     assert await said("workflows show refund") == transcribed("ann")
-    await said("access rules put signed.cedar")
+    await said("access rules set signed.cedar")
     monkeypatch.setenv("THAIYYAL_NODE", worker.address)
     check = {"workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}, "cluster": True}
     eventually(
@@ -101,7 +101,7 @@ async def test_only_signed_workflows_are_registered_and_the_signer_is_recorded(
     assert await said(register) == transcribed("refund", 1, "ann")
     assert await said(register.replace("refund.yaml ", "old.yaml "), 4) == transcribed("CRLF")
     assert "42" in await said("run --id refund")
-    await said(f"access keys remove ann {ann.fingerprint}")
+    await said(f"access keys delete ann {ann.fingerprint}")
     assert await said(register, 4) == transcribed()
     audit = json.loads(await said("audit list --json"))
     for action, ending in (("registerWorkflow", " ann"), ("addSigningKey", "<ann's key>")):
@@ -114,7 +114,7 @@ async def test_the_bill_of_materials_has_step_modules_as_they_were_loaded(
     cluster: Cluster, command: Command
 ) -> None:
     (cluster.directory / "shop_rates.py").write_bytes(b"RATE = 2\n")
-    result = await command("sbom", "--node", cluster.nodes["w0"].address)
+    result = await command("cluster", "sbom", "--node", cluster.nodes["w0"].address)
     components = json.loads(result.out)["components"]
     files = {each["name"]: each["hashes"][0]["content"] for each in components if each["type"] == "file"}
     assert files == {name: sha256(source).hexdigest() for name, source in MODULES.items()}

@@ -168,7 +168,7 @@ def test_workload_identity_survives_a_restart_a_damaged_key_and_a_restore(tmp_pa
         put_rules(served, RULES)
         first = names_at(served, "first")
         name = Verifier(served).name_in(first)
-        assert run_cli("backup", str(tmp_path / "backup"), node=served).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "backup"), node=served).returncode == 0
         secret = next(served.data_dir.glob("step-keys/*.key")).read_bytes().splitlines()[5]
         files = [tmp_path / "backup", *served.data_dir.rglob("*")]
         assert [path.parent.name for path in files if path.is_file() and secret in path.read_bytes()] == [
@@ -185,7 +185,12 @@ def test_workload_identity_survives_a_restart_a_damaged_key_and_a_restore(tmp_pa
         assert key_of(later) != key_of(first)
         assert Verifier(served).name_in(later) == Verifier(served).name_in(first)
     shutil.rmtree(tmp_path / "old")
-    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+    assert (
+        run_cli(
+            "cluster", "restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")
+        ).returncode
+        == 0
+    )
     with node(tmp_path / "new", *OPTIONS) as served:
         served.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
         restored = names_at(served, "restored")

@@ -114,7 +114,7 @@ def test_no_segment_is_missing_or_written_twice_after_changes_of_leader(tmp_path
             started += start_some(client, 200)
             kill_while_it_archives(cluster, client, rng)
             if change == 4:
-                assert run_cli("cert", "rotate-ca", node=cluster.leader()).returncode == 0
+                assert run_cli("cluster", "certificates", "rotate-ca", node=cluster.leader()).returncode == 0
         last = client.audit.seal()
         status = wait_until_archived(client)
         records = all_records(client, tenant="default", action="startExecution")
@@ -181,13 +181,15 @@ def test_a_backup_includes_the_audit_segments_unless_they_are_declined(tmp_path:
         started = start_some(client, 30)
         finalized = client.audit.seal()["last"]
         eventually(lambda: rows_in(first) < 30, what="the rows are in their segment")
-        plain = run_cli("backup", str(tmp_path / "plain"), "--without-audit", node=first)
-        whole = run_cli("backup", str(tmp_path / "whole"), node=first)
+        plain = run_cli("cluster", "backup", str(tmp_path / "plain"), "--without-audit", node=first)
+        whole = run_cli("cluster", "backup", str(tmp_path / "whole"), node=first)
     assert re.search(rf"\b{finalized} audit records", plain.stderr)
     assert "audit records" not in whole.stderr
     for name in ("plain", "whole"):
         assert (
-            run_cli("restore", str(tmp_path / name), "--data-dir", str(tmp_path / f"of-{name}")).returncode
+            run_cli(
+                "cluster", "restore", str(tmp_path / name), "--data-dir", str(tmp_path / f"of-{name}")
+            ).returncode
             == 0
         )
     with node(tmp_path / "of-whole", "--slots", "1") as restored, restored.client() as client:
@@ -207,7 +209,7 @@ def test_the_cli_proves_a_record_of_a_large_segment_and_the_proof_verifies_offli
         SyncClient(one.address) as client,
     ):
         started = [id for _ in range(IN_THREAD_RECORDS_MAX // 500 + 1) for id in start_some(client, 500)]
-        assert "segment" in run_cli("audit", "seal", node=one).stdout
+        assert "segment" in run_cli("audit", "finalize", node=one).stdout
         wait_until_archived(client)
         [record] = all_records(client, target=started[-1])
         proof.write_text(run_cli("audit", "prove", str(record["number"]), node=one).stdout)

@@ -167,7 +167,7 @@ def test_the_command_edits_redrives_and_purges(cluster: Cluster, sink: Ledger, t
     with cluster.client() as client:
         view = client.wait(edited["execution_id"], timeout_s=30)
         assert (view.status, view.final_output) == ("completed", 140)
-        purged = run_cli("dead-letters", "purge", "--workflow", "kiosk", "--yes", node=via)
+        purged = run_cli("dead-letters", "delete", "--workflow", "kiosk", "--yes", node=via)
         assert purged.stdout == "2 of 2 deleted\n"
         for id in begun.keys() - {edited["execution_id"]}:
             view = client.wait(id, timeout_s=30)

@@ -155,7 +155,7 @@ def test_autoscaling_scales_up_and_down_once_across_a_failover(cluster: Cluster)
         return sum(member["role"] == "worker" for member in cluster.members().values())
 
     everybody = ",".join(node.address for node in cluster.nodes.values())
-    command = [sys.executable, "-m", "cli.main", "autoscale", "--node", everybody, "--max", "3"]
+    command = [sys.executable, "-m", "cli.main", "cluster", "autoscale", "--node", everybody, "--max", "3"]
     command += ["--grow-after", "1s", "--shrink-after", "4s", "--", "--load", "tests.process.cluster_steps"]
     scaling = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     try:

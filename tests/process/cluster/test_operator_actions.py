@@ -178,21 +178,23 @@ def test_the_commands_terminate_skip_and_fork_from_any_node(cluster: Cluster, si
         (slow, skipped, *_) = begin(client, sink, "stand")
         client.signal(slow, "go")
         eventually(lambda: sink.of("stand"), what="it is being paid")
-        ended = run_cli("terminate", slow, "--reason", "wrong", "--json", node=via)
+        ended = run_cli("executions", "terminate", slow, "--reason", "wrong", "--json", node=via)
         assert ended.returncode == 0, ended.stderr
         assert json.loads(ended.stdout)[0]["status"] == "terminated"
         why = run_cli("why", skipped, node=via).stdout
         assert f"thaiyyal-node executions signal {skipped} go --payload JSON" in why
-        assert run_cli("skip", skipped, "go", "--by", "ann", node=via).returncode == 0
+        assert run_cli("executions", "skip", skipped, "go", "--by", "ann", node=via).returncode == 0
         assert client.get(skipped, steps=True).steps is not None
         assert client.wait(skipped, timeout_s=60).final_output == 2
-        forked = run_cli("fork", skipped, "end", "--result", 'pay={"body": {"n": 21}}', "--json", node=via)
+        forked = run_cli(
+            "executions", "fork", skipped, "end", "--result", 'pay={"body": {"n": 21}}', "--json", node=via
+        )
         assert forked.returncode == 0, forked.stderr
         made = json.loads(forked.stdout)[0]
         assert made["origin"] == skipped
         assert client.wait(made["id"], timeout_s=30).final_output == 42
         assert client.get(slow).status == "terminated"
-        refused = run_cli("retry", slow, node=via)
+        refused = run_cli("executions", "retry", slow, node=via)
         assert (refused.returncode, refused.stderr) == (4, transcribed("terminated"))
     assert len(sink.of("stand")) == 2, "the fork paid nothing"
 

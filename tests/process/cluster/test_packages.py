@@ -50,7 +50,7 @@ def results(via: NodeProcess, definition: dict[str, Any]) -> list[Any]:
 
 
 def packages(via: NodeProcess, *arguments: str | Path, status: int = 0) -> str:
-    done = run_cli("packages", *map(str, arguments), node=via)
+    done = run_cli("integrations", *map(str, arguments), node=via)
     assert done.returncode == status, done.stderr
     return done.stdout + done.stderr
 
@@ -89,8 +89,8 @@ def test_a_new_package_is_built_added_and_runs_on_each_of_three_nodes(cluster, v
         "THAIYYAL_NODE": voter.address,
         "UV_NO_BUILD_ISOLATION": "1",
     }
-    for words in (["new", "acme"], ["add", "./acme", "--no-index"]):
-        subprocess.run([*fork_server.AS_SCRIPT, "packages", *words], cwd=tmp_path, env=env, check=True)
+    for words in (["create", "acme"], ["add", "./acme", "--no-index"]):
+        subprocess.run([*fork_server.AS_SCRIPT, "integrations", *words], cwd=tmp_path, env=env, check=True)
     definition = json.loads((tmp_path / "acme" / "workflow.json").read_text())
     for name, via in cluster.nodes.items():
         assert "Hello, Ada!" in str(results(via, definition | {"policy": {"labels": {"name": name}}}))
@@ -101,14 +101,14 @@ def test_a_version_that_is_no_longer_bundled_can_be_added_again_only_if_the_clus
     packages(voter, "add", make_wheel(tmp_path, "thaiyyal-slack", source("slack.old")), "--no-index")
     added = json.loads(packages(voter, "add", "thaiyyal-slack==1.0.0", "--no-index", "--json"))
     assert (added["version"], added["steps"]) == ("1.0.0", ["slack.old"])
-    packages(voter, "remove", "thaiyyal-slack==1.0.0")
+    packages(voter, "delete", "thaiyyal-slack==1.0.0")
 
 
 def test_a_tenant_sees_packages_but_not_their_wheels_nor_who_else_needs_them(voter, tmp_path):
     wheel = make_wheel(tmp_path, "shared", source("shared.say"))
     packages(voter, "add", wheel, "--no-index")
     voter.request("POST", "/v1/workflows", {"id": "ours", "workflow": workflow("shared.say")})
-    token = run_cli("access", "create", "shop", "--role", "admin", "--tenant", "shop", node=voter)
+    token = run_cli("access", "tokens", "create", "shop", "--role", "admin", "--tenant", "shop", node=voter)
     assert token.returncode == 0, token.stderr
     with SyncClient(voter.address, token=token.stdout.strip()) as client:
         seen = client.packages.get("Shared==1.0")
@@ -165,16 +165,16 @@ def test_a_version_in_use_stays_and_one_that_is_removed_leaves_every_disk(cluste
         assert results(voter, workflow("used.say", on="w0")) == ["two"]
         view = voter.request("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 60}, timeout_s=70)
         assert view["node_results"] == {"s0": "one"}
-        assert packages(voter, "remove", "used", status=4) == transcribed("used==2", "used==1")
-        assert packages(voter, "remove", "used==1", status=4) == transcribed("order@1")
+        assert packages(voter, "delete", "used", status=4) == transcribed("used==2", "used==1")
+        assert packages(voter, "delete", "used==1", status=4) == transcribed("order@1")
         assert "\torder@1" in packages(cluster.nodes["w1"], "show", "used==1")
         assert run_cli("workflows", "delete", "order", "--yes", node=voter).returncode == 0
-        packages(voter, "remove", "used==1")
+        packages(voter, "delete", "used==1")
         eventually(lambda: not list(cluster.directory.glob("*/packages/used-1-*")), what="no folder")
         client.packages.remove("used")
         client.packages.add([make_wheel(tmp_path, "used", source("used.say", "'anew'"), version="2")])
         assert results(voter, workflow("used.say", on="w0")) == ["anew"]
-        assert "used\t2\t3 of 3" in packages(voter, "list")
+        assert "used\t2\tinstalled\t" in packages(voter, "list")
 
 
 @pytest.mark.parametrize(
@@ -272,7 +272,7 @@ def test_new_voters_fetch_wheels_repair_their_copies_and_continue_without_the_fi
         first.stop()
         assert results(second, workflow("acme.say", on="v1")) == ["hello"]
         eventually(lambda: stored.read_bytes() == wheel.read_bytes(), what="a whole copy")
-        packages(second, "remove", "acme")
+        packages(second, "delete", "acme")
         first.start()
         eventually(lambda: not list(cluster.directory.glob("*/packages/*")), what="no folder")
 
@@ -283,8 +283,13 @@ def test_an_encrypted_backup_restores_packages_that_another_user_can_run(tmp_pat
         packages(
             old, "add", make_wheel(tmp_path, "acme", source("acme.user", "str(os.getuid())")), "--no-index"
         )
-        assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
-    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "backup"), node=old).returncode == 0
+    assert (
+        run_cli(
+            "cluster", "restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")
+        ).returncode
+        == 0
+    )
     options += ["--runner-user", "nobody"] if os.geteuid() == 0 else []
     with node(tmp_path / "new", *options, env=env) as new:
         new.request("POST", "/v1/cluster/resume", {"repeat_writes": True})

@@ -46,7 +46,7 @@ def test_bad_releases_roll_back_automatically_across_a_failover(tmp_path):
         for id, payload in NEW.items():
             client.register_workflow(workflow_returning(1), workflow_id=id)
             (tmp_path / "new.json").write_text(json.dumps(payload))
-            staged = json_of("workflows", "register", str(tmp_path / "new.json"), "--id", id, "--hold")
+            staged = json_of("workflows", "register", str(tmp_path / "new.json"), "--id", id, "--stage")
             assert (staged["id"], staged["version"]) == (id, 2)
             command("workflows", "release", f"{id}@2", "--steps", "50%,100%", "--every", "1s")
         pinned = json_of("run", "--id", "good@2", "-i", "customer=test")
@@ -57,10 +57,10 @@ def test_bad_releases_roll_back_automatically_across_a_failover(tmp_path):
         (folder := tmp_path / "workflows").mkdir()
         (folder / "filed.json").write_text(json.dumps(workflow_returning(1)))
         client.delete_workflow("new")
-        command("workflows", "plan", str(folder), "--check", status=1)
-        command("workflows", "apply", str(folder))
-        command("workflows", "plan", str(folder), "--check")
-        command("queues", "pause", "paused")
+        command("plan", str(folder), "--check", status=1)
+        command("apply", str(folder))
+        command("plan", str(folder), "--check")
+        command("cluster", "queues", "pause", "paused")
         start("hangs", 60), start("good", 20), start("fails", 2), start("sticks", 2)
         before = release("good")
         assert before.old.judged + before.new.judged == 20
@@ -104,8 +104,13 @@ def test_canary_counts_and_pending_executions_survive_a_restart_and_a_restore(tm
         [only] = cluster.alive()
         assert only.stop() == 0
         only.start()
-        assert run_cli("backup", str(tmp_path / "copy"), node=only).returncode == 0
-    assert run_cli("restore", str(tmp_path / "copy"), "--data-dir", str(tmp_path / "again")).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "copy"), node=only).returncode == 0
+    assert (
+        run_cli(
+            "cluster", "restore", str(tmp_path / "copy"), "--data-dir", str(tmp_path / "again")
+        ).returncode
+        == 0
+    )
     with node(tmp_path / "again") as restored, restored.client() as client:
         new = client.releases.labels("order").release.new
         assert (new.terminated, new.under_way) == (1, 14)

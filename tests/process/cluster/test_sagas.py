@@ -45,7 +45,7 @@ def test_each_write_is_compensated_once_and_in_order_when_the_leader_is_killed(t
         sink.answer_all()
         cluster.leader()
 
-        ended = json.loads(cli("get", id, "--wait", "120", "--json"))
+        ended = json.loads(cli("executions", "show", id, "--wait", "120", "--json"))
         cleanup = ended["cleanup"]
         assert (ended["status"], cleanup["compensation"], cleanup["finally"]) == (
             "failed",
@@ -54,5 +54,5 @@ def test_each_write_is_compensated_once_and_in_order_when_the_leader_is_killed(t
         )
         effects = [each.name for each in sink.attempts if each.is_first and each.name != "pay"]
         assert effects == ["flight", "hotel", "undo_pay", "undo_hotel", "undo_flight", "close"]
-        assert "(compensated)" in run_cli("retry", id, node=cluster.alive()[0]).stderr
+        assert "(compensated)" in run_cli("executions", "retry", id, node=cluster.alive()[0]).stderr
         check_logs(cluster)

@@ -55,22 +55,22 @@ def command(cluster: Cluster) -> Any:
 
 def test_each_command_works_at_any_node(command: Any, tmp_path: Path) -> None:
     today = datetime.now(UTC).date()
-    closed = ("--closed", f"{today.year + 1}-01-01", "--until", f"{today.year + 2}-12-31")
-    command("calendars", "put", "office", "--open", "MON-FRI", *closed)
+    closed = ("--closed", f"{today.year + 1}-01-01", "--last-day", f"{today.year + 2}-12-31")
+    command("schedules", "calendars", "set", "office", "--open", "MON-FRI", *closed)
     file = tmp_path / "nightly.json"
     when = {"cron": "0 2 * * *", "zone": "Europe/Berlin"}
     inputs = {"to": "{{ schedule.time }}"}
     file.write_text(
         json.dumps({"workflow": "report", "when": when, "inputs": inputs, "calendar": "office"}), "utf-8"
     )
-    assert len(command("schedules", "put", "nightly", str(file))["next"]) == 5
-    year = command("schedules", "next", "nightly", "--until", str(today + timedelta(days=366)))["items"]
+    assert len(command("schedules", "set", "nightly", str(file))["next"]) == 5
+    year = command("schedules", "next", "nightly", "--before", str(today + timedelta(days=367)))["items"]
     assert sorted({each["note"] for each in year if each.get("note")}) == [transcribed()] * 2
     command("schedules", "pause", "nightly")
     command("schedules", "resume", "nightly")
     assert command("schedules", "run", "nightly")["status"] == "completed"
-    week = ("--from", "2026-12-01", "--to", "2026-12-08")  # From a Tuesday to the next.
-    command("schedules", "backfill", "nightly", *week, "--max", "4", "--yes")
+    week = ("--since", "2026-12-01", "--before", "2026-12-08")  # From a Tuesday to the next.
+    command("schedules", "backfills", "create", "nightly", *week, "--max", "4", "--yes")
 
     def is_done() -> bool:
         [backfill] = command("schedules", "backfills", "list", "nightly")
@@ -102,7 +102,7 @@ def test_a_leader_that_dies_at_a_scheduled_time_leaves_exactly_one_run(
     file.write_text(
         json.dumps({"workflow": "report", "when": {"cron": "* * * * *"}, "inputs": inputs}), "utf-8"
     )
-    command("schedules", "put", "minute", str(file))
+    command("schedules", "set", "minute", str(file))
     leader = cluster.leader()
     time.sleep(60.0 - time.time() % 60.0)
     leader.kill()

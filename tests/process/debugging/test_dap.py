@@ -124,7 +124,7 @@ def adapter(address: str) -> Iterator[tuple[Editor, Any]]:
         with theirs:
             streams = theirs.fileno(), theirs.fileno(), 2
             process = fork_server.start(
-                [*fork_server.AS_SCRIPT, "dap", "--node", address],
+                [*fork_server.AS_SCRIPT, "debug", "dap", "--node", address],
                 cwd=ROOT,
                 env=dict(os.environ),
                 streams=streams,

@@ -86,7 +86,7 @@ class ReplayRig(NamedTuple):
         return bytes(self.client.bundle(self.client.run(workflow, inputs=inputs).id, values=["*"]))
 
     def replay(self, *arguments: str) -> Any:
-        return run_cli("replay", *arguments, node=self.node)
+        return run_cli("debug", "replay", *arguments, node=self.node)
 
 
 @pytest.fixture(scope="module")
@@ -157,7 +157,7 @@ def test_a_pure_step_that_connects_to_a_listener_is_stopped_and_named(
     id = place.client.run(action_workflow("swallow", port)).id
     assert count_connections(listener) == 1
     program = fork_server.AS_SCRIPT if namespace else (sys.executable, "-c", REFUSING)
-    done = fork_server.run([*program, "replay", id, "--load", STEPS, "--node", place.node.address])
+    done = fork_server.run([*program, "debug", "replay", id, "--load", STEPS, "--node", place.node.address])
     assert done.stdout.splitlines()[1:] == [
         transcribed("effect_in_pure_step", "work", f"127.0.0.1:{port}"),
         IN_A_NAMESPACE if namespace else BY_THE_HOOK,
@@ -298,6 +298,7 @@ def hanging(place: ReplayRig, id: str) -> Iterator[tuple[subprocess.Popen[bytes]
     """
     arguments = [
         *fork_server.AS_SCRIPT,
+        "debug",
         "replay",
         *misbehaving_replay_arguments(place, id, "nothing", "hang", "nothing"),
         "--logs",
@@ -406,7 +407,9 @@ def test_bundles_need_no_node_and_a_change_applies_wherever_its_workflow_runs(pl
         nobody.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{nobody.getsockname()[1]}"
         changed = place.file("part.yaml", yaml.encode("utf-16"))
-        done = run_cli("replay", *files, "--with", changed, "--json", "--node", address, "--jobs", "1")
+        done = run_cli(
+            "debug", "replay", *files, "--with", changed, "--json", "--node", address, "--jobs", "1"
+        )
     executions = json.loads(done.stdout)["executions"]
     assert [each["file"] for each in executions] == files
     assert [each["outcome"] for each in executions] == [
@@ -470,7 +473,7 @@ def test_a_wrong_workflow_is_refused_with_its_line_before_a_node_is_asked(
     place: ReplayRig, listener: socket.socket
 ) -> None:
     wrong = place.file("wrong.json", computing("wrong", "1 +"))
-    done = run_cli("replay", "--with", wrong, "--node", f"127.0.0.1:{listener.getsockname()[1]}")
+    done = run_cli("debug", "replay", "--with", wrong, "--node", f"127.0.0.1:{listener.getsockname()[1]}")
     assert (done.returncode, done.stdout, count_connections(listener)) == (1, "", 0)
     assert re.match(r"Error: \S+wrong.json:1:\d+: nodes\[0\].data.expression: ", done.stderr)
 
@@ -479,7 +482,7 @@ def test_a_wrong_workflow_is_refused_with_its_line_before_a_node_is_asked(
 def test_only_a_terminal_has_the_progress(place: ReplayRig) -> None:
     id = place.client.run(computing("watched", "1")).id
     status, screen = on_terminal(
-        [*fork_server.AS_SCRIPT, "replay", id, "--node", place.node.address], cwd=ROOT
+        [*fork_server.AS_SCRIPT, "debug", "replay", id, "--node", place.node.address], cwd=ROOT
     )
     assert (status, "1/1" in screen, place.replay(id).stderr) == (0, True, "")
 

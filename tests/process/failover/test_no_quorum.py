@@ -72,7 +72,7 @@ def test_nodes_exit_after_leaving(cluster: Cluster) -> None:
     )
     for node in (cluster.nodes["w0"], follower):
         name = node.data_dir.name
-        done = run_cli("leave", "--yes", node=node)
+        done = run_cli("cluster", "leave", "--yes", node=node)
         assert done.returncode == 0, done.stderr
         assert node.wait() == 0
         del cluster.nodes[name]

@@ -59,7 +59,7 @@ def accepts_certificate(identity: NodeIdentity, node: NodeProcess) -> bool:
 
 def test_local_commands_keep_working_after_ca_rotation(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1", "--api-tls") as alone:
-        for arguments in (["cert", "rotate-ca"], ["status"]):
+        for arguments in (["cluster", "certificates", "rotate-ca"], ["status"]):
             ran = run_cli(*arguments, node=alone)
             assert (ran.returncode, "CERTIFICATE_VERIFY_FAILED" in ran.stderr) == (0, False), ran.stderr
 

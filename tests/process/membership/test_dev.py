@@ -99,7 +99,7 @@ def test_a_dev_cluster_survives_a_kill_stops_on_ctrl_c_and_resumes_on_the_next_r
         ran = run_cli("run", "examples/order.json", "--json", "--node", addresses[1])
         assert ran.returncode == 0, ran.stderr
         execution_id = json.loads(ran.stdout)["id"]
-        members = json.loads(run_cli("members", "--json", "--node", addresses[2]).stdout)
+        members = json.loads(run_cli("cluster", "members", "--json", "--node", addresses[2]).stdout)
         assert len(members) == 3
         pids = cluster.pids()
         assert re.search(rf"kill -9 {pids[2]} +# n3", cluster.text())
@@ -110,13 +110,13 @@ def test_a_dev_cluster_survives_a_kill_stops_on_ctrl_c_and_resumes_on_the_next_r
             assert warning not in cluster.text(), "nothing is wrong while the nodes come"
         os.kill(pids[2], signal.SIGKILL)
         assert cluster.wait_for("SIGKILL") == transcribed("n3", 2, 3)
-        ran = run_cli("get", execution_id, "--json", "--node", ",".join(reversed(addresses)))
+        ran = run_cli("executions", "show", execution_id, "--json", "--node", ",".join(reversed(addresses)))
         assert json.loads(ran.stdout)["status"] == "completed"
         assert cluster.end() == 0
         assert not any(lives(pid) for pid in pids)
     with dev(tmp_path / "d", "--nodes", "3") as again:
         assert again.addresses() == addresses
-        ran = run_cli("get", execution_id, "--json", "--node", addresses[2])
+        ran = run_cli("executions", "show", execution_id, "--json", "--node", addresses[2])
         assert (ran.returncode, json.loads(ran.stdout)["status"]) == (0, "completed")
 
 

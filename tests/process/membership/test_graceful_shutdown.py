@@ -175,7 +175,9 @@ def test_a_preempted_node_leaves_under_load_without_in_doubt_writes_or_used_retr
                 start(f"short {kind} {number}", kind, rather, seconds=0.1)
 
         if notice == "drain":
-            told = run_cli("drain", cluster.ids["w0"], "--within", "5s", "--json", node=cluster.nodes["v0"])
+            told = run_cli(
+                "cluster", "drain", cluster.ids["w0"], "--within", "5s", "--json", node=cluster.nodes["v0"]
+            )
             assert json.loads(told.stdout)["gone_by"]
         else:
             spot.process.terminate()
@@ -219,7 +221,7 @@ def test_pools_start_the_cheapest_suitable_node_type_and_scale_back_to_zero(tmp_
             {"labels": {"class": name}, "per_hour": price} for name, price in (("spot", "0.1"), ("big", "2"))
         ]
         voter.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": rows})
-        command = [sys.executable, "-m", "cli.main", "autoscale", "--node", voter.address]
+        command = [sys.executable, "-m", "cli.main", "cluster", "autoscale", "--node", voter.address]
         command += ["--pool", "big=0-1", "--pool-resources", "big:gpu=1"]
         command += ["--pool", "spot=0-1", "--pool-labels", "spot:preemptible=true"]
         command += ["--slots", "2", "--grow-after", "1s", "--shrink-after", "2s", "--", "--load", STEPS]

@@ -205,7 +205,7 @@ def test_a_drained_leader_hands_over_and_leaves_and_nothing_fails(cluster: Clust
             assert (view["voters"], view["losses_survived"]) == (3, 1), view
         assert plain.failures == []
         assert plain.not_connected == 0
-        done = run_cli("leave", "--yes", node=leader)
+        done = run_cli("cluster", "leave", "--yes", node=leader)
         assert done.returncode == 0, done.stderr
         assert leader.wait() == 0
         del cluster.nodes[name]
@@ -218,7 +218,7 @@ def test_a_drained_leader_hands_over_and_leaves_and_nothing_fails(cluster: Clust
 
 def test_a_killed_node_is_removed_and_exits_when_restarted(cluster: Cluster) -> None:
     via = cluster.leader()
-    refused = run_cli("remove", cluster.ids["w1"], "--yes", node=via)
+    refused = run_cli("cluster", "remove", cluster.ids["w1"], "--yes", node=via)
     assert refused.returncode == 4, refused.stdout
     assert "drain" in refused.stderr
     kill(cluster, "w1")
@@ -228,7 +228,7 @@ def test_a_killed_node_is_removed_and_exits_when_restarted(cluster: Cluster) -> 
         return seen["status"] == "down" and seen["gossip"] == "dead"
 
     eventually(is_given_up, timeout_s=30, what="everybody takes it for dead")
-    done = run_cli("remove", cluster.ids["w1"], "--yes", node=via)
+    done = run_cli("cluster", "remove", cluster.ids["w1"], "--yes", node=via)
     assert done.returncode == 0, done.stderr
     assert "w1" not in cluster.members(via)
     worker = cluster.nodes.pop("w1")

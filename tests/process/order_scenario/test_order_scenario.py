@@ -281,14 +281,14 @@ def back_up_and_restore(shop):
     former_employee = shop.admin.access.create_token("former-employee", role="operator")
     waiting = shop.order("across-the-restore", 3000)
     eventually(lambda: shop.admin.decisions.question(f"{waiting}/manager"), what="the approval")
-    made = run_cli("backup", backup, node=shop.nodes()[0])
+    made = run_cli("cluster", "backup", backup, node=shop.nodes()[0])
     assert made.returncode == 0, made.stderr
     shop.admin.access.revoke_token(former_employee.id)
     old.close()
 
     new = Cluster(old.directory / "restored", options=old.options)
     shop.callback(new.close)
-    restored = run_cli("restore", backup, "--data-dir", str(new.directory / "v0"))
+    restored = run_cli("cluster", "restore", backup, "--data-dir", str(new.directory / "v0"))
     assert restored.returncode == 0, restored.stderr
     new.add("v0")
     shop.move_to(new)

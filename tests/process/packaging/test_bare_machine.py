@@ -80,7 +80,7 @@ def root(file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]
         (home / f"{name}.json").write_text(json.dumps(one_step("it", name)))
     single_file.wheel(home)
     places = (f"THAIYYAL_CACHE={root.parent}/cache", f"THAIYYAL_PACKAGES={root.parent}/packages")
-    run("env", *places, file, "python", "-m", "pip", "download", "-d", home, "pandas", "openpyxl")
+    run("env", *places, file, "self", "python", "-m", "pip", "download", "-d", home, "pandas", "openpyxl")
     os.chown(home, 1000, 1000)
     yield root
     shutil.rmtree(root.parent)
@@ -121,14 +121,16 @@ def test_the_same_commit_gives_the_same_bytes(file: Path, tmp_path: Path) -> Non
 
 def test_the_executable_runs_examples_and_steps_with_packages_and_can_be_updated(root: Path) -> None:
     ann, home = User(root, 1000, "HOME=/home/ann"), root / "home" / "ann"
-    ann.run(FILE, "examples", "write", "all")
+    ann.run(FILE, "workflows", "examples", "write", "all")
     unpacked = set(home.glob(".cache/**/*.pyc"))
     wanted = ("pandas", "greeting", "thaiyyal-node[excel]")
-    ann.run(FILE, "python", "-m", "pip", "install", "--no-index", "--find-links", ".", *wanted)
-    ann.run("env", "TERM=xterm", FILE, "python", "-c", "import curses, openpyxl; curses.setupterm()")
+    ann.run(FILE, "self", "python", "-m", "pip", "install", "--no-index", "--find-links", ".", *wanted)
+    ann.run("env", "TERM=xterm", FILE, "self", "python", "-c", "import curses, openpyxl; curses.setupterm()")
     options = ["--load", "examples.thumbnails", "--load", "own_steps", "--allow-http", "--allow-localhost"]
     options += ["--load", "examples.digest", "--http-clients", "clients.json"]
-    with subprocess.Popen(ann.command(FILE, "python", "-c", SERVICES), stdout=subprocess.PIPE) as services:
+    with subprocess.Popen(
+        ann.command(FILE, "self", "python", "-c", SERVICES), stdout=subprocess.PIPE
+    ) as services:
         node = None
         try:
             assert services.stdout is not None
@@ -146,13 +148,13 @@ def test_the_executable_runs_examples_and_steps_with_packages_and_can_be_updated
             assert before["has_roots"]
             assert set(home.glob(".cache/**/*.pyc")) == unpacked, "byte code was missing"
 
-            ran = ann.run(FILE, "list", "--json")
+            ran = ann.run(FILE, "executions", "list", "--json")
             single_file.replace_by_newer(home / single_file.NAME)
             assert ann.result(FILE, "look.json") == before
             assert node.stop() == 0
             node = ann.start(FILE, "/home/ann/data", *options)
             assert set(re.findall(r'"id": "[^"]+"', ran)) < set(
-                re.findall(r'"id": "[^"]+"', ann.run(FILE, "list", "--json"))
+                re.findall(r'"id": "[^"]+"', ann.run(FILE, "executions", "list", "--json"))
             )
             newer = ann.run(".local/share/thaiyyal-node/packages/bin/greet").strip()
             assert newer != before["tree"]
@@ -173,14 +175,22 @@ def example(user: User, name: str) -> object:
     if name not in SIGNALS:
         return user.result(FILE, *words)
     execution_id = user.run(FILE, "run", "--no-wait", *words).split()[0]
-    user.run(FILE, "signal", execution_id, SIGNALS[name][0], "--payload", json.dumps(SIGNALS[name][1]))
-    user.run(FILE, "watch", execution_id)
-    return json.loads(user.run(FILE, "get", execution_id, "--json"))["final_output"]
+    user.run(
+        FILE,
+        "executions",
+        "signal",
+        execution_id,
+        SIGNALS[name][0],
+        "--payload",
+        json.dumps(SIGNALS[name][1]),
+    )
+    user.run(FILE, "executions", "watch", execution_id)
+    return json.loads(user.run(FILE, "executions", "show", execution_id, "--json"))["final_output"]
 
 
 def test_root_runs_steps_as_another_user_without_extra_configuration(root: Path) -> None:
     admin = User(root, 0, "HOME=/root")
-    admin.run(FILE, "python", "-m", "pip", "install", "--no-index", "--find-links", ".", "greeting")
+    admin.run(FILE, "self", "python", "-m", "pip", "install", "--no-index", "--find-links", ".", "greeting")
     node = admin.start(FILE, "/root/of-root", "--load", "own_steps", "--runner-user", "nobody")
     try:
         assert "'uid': 65534" in str(admin.result(FILE, "look.json"))
@@ -195,7 +205,7 @@ def test_root_runs_steps_as_another_user_without_extra_configuration(root: Path)
 def test_a_system_wide_installation_needs_no_cache_and_can_be_updated(root: Path) -> None:
     path = "PATH=/opt/thaiyyal/bin:/usr/bin"
     admin, service = User(root, 0, path), User(root, 10001, path)
-    admin.run(FILE, "install", "/opt/thaiyyal")
+    admin.run(FILE, "self", "install", "/opt/thaiyyal")
     shutil.rmtree(root / "var/cache/thaiyyal-node")
     admin.run("pip", "--python", "/opt/thaiyyal", "install", "--no-index", "--find-links", ".", "greeting")
     admin.run("pip", "install", "--no-index", "--find-links", ".", "pandas")
@@ -204,7 +214,7 @@ def test_a_system_wide_installation_needs_no_cache_and_can_be_updated(root: Path
     try:
         before = service.result("thaiyyal-node", "look.json")
         single_file.replace_by_newer(root / "home/ann" / single_file.NAME)
-        admin.run(FILE, "install", "/opt/thaiyyal")
+        admin.run(FILE, "self", "install", "/opt/thaiyyal")
         assert service.result("thaiyyal-node", "look.json") == before
         assert node.stop() == 0
         node = service.start("thaiyyal-node", "/tmp/of-service", "--load", "own_steps")

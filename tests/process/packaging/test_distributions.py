@@ -68,7 +68,7 @@ def assert_it_works(program: tuple[str | Path, ...], folder: Path, *options: str
     """
     process = NodeProcess(folder / "data", "--slots", "1", *options, env={"SHIV_ROOT": str(folder)})
     process.program, process.cwd = program, folder
-    written = run(*program, "examples", "write", "order", cwd=folder)
+    written = run(*program, "workflows", "examples", "write", "order", cwd=folder)
     assert "examples/order.json" in written
     assert (folder / "examples" / "order.json").read_text() == ORDER
     try:
@@ -166,7 +166,7 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
 ) -> None:
     """One test covers the whole scenario, because each unpacking takes seconds."""
     file = Path(shutil.copy(dist / single_file.NAME, place))
-    pip = (file, "python", "-m", "pip", "install", "--no-index", "--find-links", place)
+    pip = (file, "self", "python", "-m", "pip", "install", "--no-index", "--find-links", place)
     run(*pip, single_file.wheel(place))
     assert run(file, "self", "python", "-m", "uv", "--version").startswith("uv ")
     single_file.wheel(place, "click")
@@ -174,8 +174,8 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
     assert refused.returncode == 1
     assert "(constraint) click==" in refused.stdout
 
-    run(file, "python", "-m", "venv", "--without-pip", place / "theirs" / "venv")
-    ours = run(file, "python", "-c", "import sys; print(sys.prefix)").strip()
+    run(file, "self", "python", "-m", "venv", "--without-pip", place / "theirs" / "venv")
+    ours = run(file, "self", "python", "-c", "import sys; print(sys.prefix)").strip()
     for environment, status in ((place / "theirs" / "venv", 0), (ours, 1)):
         passed_on = [*pip[:4], "--python", environment, *pip[4:], "click==1.0"]
         assert subprocess.run(passed_on, capture_output=True).returncode == status
@@ -204,7 +204,7 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
         assert (older / "licenses" / "python" / "LICENSE").exists()
         os.utime(older / "lib/thaiyyal-node/started", (0, 0))
         single_file.replace_by_newer(file)
-        run(file, "python", "-c", "import greeting")
+        run(file, "self", "python", "-c", "import greeting")
         assert run(place / "packages" / "bin" / "greet").strip() not in ("", str(older))
         os.kill(status["runners"]["runner_pids"][0], signal.SIGKILL)
         eventually(lambda: node.request("GET", "/v1/status")["runners"]["runners_lost"])
@@ -216,7 +216,7 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
         assert node.stop() == 0
     finally:
         node.kill()
-    run(file, "python", "-m", "pip", "uninstall", "--yes", "greeting", "click")
+    run(file, "self", "python", "-m", "pip", "uninstall", "--yes", "greeting", "click")
     assert not older.exists()
     assert not (place / "packages" / "bin" / "greet").exists()
     [newer] = (place / "cache").glob("*/lib/python3*/site-packages/click")

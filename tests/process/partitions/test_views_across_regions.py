@@ -134,7 +134,7 @@ def test_a_partition_that_is_down_is_named_and_later_learns_of_a_lost_role(world
     slos = call("GET", "/v1/analytics/goals?all_tenants=1")
     assert [each["tenant"] for each in slos["items"]] == ["home"]
     assert missing(slos) == [("partition_unavailable", "eu")]
-    listed = run_cli("queues", "list", node=world.us, timeout_s=120)
+    listed = run_cli("cluster", "queues", "list", node=world.us, timeout_s=120)
     assert "eu;" in listed.stderr.split()
     [error] = call("POST", "/v1/graphql", {"query": "{ queues { name } }"})["errors"]
     assert (error["extensions"]["code"], error["message"].split()[-1]) == ("unavailable", "eu")

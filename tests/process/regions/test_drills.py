@@ -136,7 +136,7 @@ def test_a_drill_of_the_leader_region_reports_its_pause_and_recovers_without_in_
     before, leader, other = member_states(rig), rig.leader(), rig.node("us-east")
     assert leader.region == "eu-west"
     with paying(rig, sink, other):
-        done = rig.command(other, "regions", "drill", "eu-west", "--for", "10s", "--yes", "--json")
+        done = rig.command(other, "cluster", "regions", "drill", "eu-west", "--for", "10s", "--yes", "--json")
     assert done.returncode == 0, done.stdout + done.stderr
     drill = json.loads(done.stdout)
     print(drill["detail"])

@@ -102,7 +102,7 @@ def test_keys_are_created_and_rotated_without_giving_them_to_the_witness(cluster
     home, witness = cluster.nodes["eu"], cluster.nodes["ap"]
     assert witness.request("GET", "/.well-known/jwks.json")["keys"]
     authority = (witness.data_dir / "security" / "ca.crt").read_bytes()
-    assert run_cli("cert", "rotate-ca", node=home).stderr.splitlines()[-1] == transcribed()
+    assert run_cli("cluster", "certificates", "rotate-ca", node=home).stderr.splitlines()[-1] == transcribed()
     assert (witness.data_dir / "security" / "ca.crt").read_bytes() != authority
     assert files_with(witness, "PRIVATE KEY") == ["node.key"]
     assert len(files_with(cluster.nodes["us"], "PRIVATE KEY")) >= 3
@@ -172,7 +172,7 @@ def test_a_cluster_recovered_from_the_witness_directory_leads_and_decrypts_value
     witness = cluster.nodes["ap"]
     ended = Person(cluster.leader()).run(ECHO, {"text": MARKER})
     cluster.close()
-    done = run_cli("recover", "--single", "--yes", "--data-dir", str(witness.data_dir))
+    done = run_cli("cluster", "recover", "--single", "--yes", "--data-dir", str(witness.data_dir))
     assert "--role witness" in done.stdout, done.stderr
     witness.options = for_voters(cluster)
     witness.start()

@@ -77,7 +77,9 @@ def by_client(node: NodeProcess, token: str, id: str, payload: Any) -> SignalRes
 def by_command(node: NodeProcess, token: str, id: str, payload: Any) -> SignalResponse:
     os.environ["THAIYYAL_API_TOKEN"] = token
     try:
-        done = run_cli("signal", id, NAME, "--payload", json.dumps(payload), "--json", node=node)
+        done = run_cli(
+            "executions", "signal", id, NAME, "--payload", json.dumps(payload), "--json", node=node
+        )
     finally:
         del os.environ["THAIYYAL_API_TOKEN"]
     if done.returncode == 0:

@@ -65,13 +65,13 @@ def test_suggested_commands_work_when_copied_from_an_80_column_terminal(
     folder.mkdir()
     shown = [
         (["workflows", "register", ORDER, "--id", "a-workflow-with-a-long-name-" * 3], "run --id a-workflow"),
-        (["list", "--limit", "1"], " --cursor "),
-        (["why", paused], f"resume {paused}"),
+        (["executions", "list", "--limit", "1"], " --cursor "),
+        (["why", paused], f"executions resume {paused}"),
         (["why", dead], "dead-letters redrive"),
-        (["why", failed], f"retry {failed}"),
-        (["access", "create", "a token for a program with a rather long name"], "access revoke"),
-        (["token", "create", "--note", "x" * 70], "cluster tokens delete"),
-        (["backup", str(folder / "the copy")], "restore"),
+        (["why", failed], f"executions retry {failed}"),
+        (["access", "tokens", "create", "a token for a program with a rather long name"], "access revoke"),
+        (["cluster", "tokens", "create", "--note", "x" * 70], "cluster tokens delete"),
+        (["cluster", "backup", str(folder / "the copy")], "cluster", "restore"),
     ]
     path = f"{Path(COMMAND).parent}:{os.environ['PATH']}"
     for arguments, expected in shown:
@@ -93,7 +93,7 @@ def test_links_tokens_and_paths_are_not_broken_at_80_columns(running: NodeProces
     _, screen = on_terminal("console", node=running, columns=80)
     link = next(line for line in terminal.copied(screen) if line.startswith("http"))
     assert re.fullmatch(rf"{running.address}/#/login\?token=[\w-]{{40,}}", link)
-    _, screen = on_terminal("token", "create", node=running, columns=80)
+    _, screen = on_terminal("cluster", "tokens", "create", node=running, columns=80)
     line = next(line for line in terminal.copied(screen) if line.startswith("thaiyyal-node start"))
     assert re.search(r" --join \S+ --token tnj1-[\w-]{40,}$", line)
     _, screen = on_terminal("status", node=running, columns=40)
@@ -106,8 +106,8 @@ def test_tables_drop_columns_to_fit_a_width_of_80(running: NodeProcess) -> None:
         client.access.create_token("billing export of the shop", role="operator")
         eventually(lambda: client.dead_letters.list()[0])
     tables = (
-        "usage --workflow shop",
-        "access list",
+        "cost usage --workflow shop",
+        "access tokens list",
         "dead-letters groups --workflow shop",
         "audit list --limit 1",
     )
@@ -127,12 +127,12 @@ def test_run_on_a_pipe_prints_the_result_alone(running: NodeProcess) -> None:
 
 def test_watch_attaches_to_a_running_execution_and_shows_its_full_history(running: NodeProcess) -> None:
     started = run_cli("run", ORDER, "--no-wait", node=running).stdout.strip()
-    ran = run_cli("watch", started, node=running)
+    ran = run_cli("executions", "watch", started, node=running)
     lines = ran.stdout.splitlines()
     assert ran.returncode == 0
     assert lines[0].endswith("execution_accepted")
     assert re.search(r"step_waiting  take_payment .*\b0\.6 s", ran.stdout)
-    status, screen = on_terminal("watch", started, node=running)
+    status, screen = on_terminal("executions", "watch", started, node=running)
     assert (status, "14/14" in screen) == (0, True)
 
 
@@ -144,7 +144,7 @@ def test_watch_continues_after_the_node_is_killed_and_restarted(tmp_path: Path) 
         started = run_cli("run", str(workflow), "--no-wait", node=process).stdout.strip()
         environment = {**os.environ, "THAIYYAL_NODE": process.address}
         with subprocess.Popen(
-            [COMMAND, "watch", started, "--json"],
+            [COMMAND, "executions", "watch", started, "--json"],
             cwd=ROOT,
             env=environment,
             stdout=subprocess.PIPE,
@@ -159,7 +159,7 @@ def test_watch_continues_after_the_node_is_killed_and_restarted(tmp_path: Path) 
             assert told == transcribed(process.address, 60)
             process.launch(api=process.address.removeprefix("http://"))
             process.wait_event("node.ready")
-            assert run_cli("signal", started, "go", node=process).returncode == 0
+            assert run_cli("executions", "signal", started, "go", node=process).returncode == 0
             seen += [json.loads(line) for line in watching.stdout]
             assert watching.wait(30) == 0
     assert [event["seq"] for event in seen] == list(range(1, len(seen) + 1))
@@ -170,14 +170,14 @@ def test_list_get_and_cancel(running: NodeProcess, tmp_path: Path) -> None:
     waits = tmp_path / "waits.json"
     waits.write_text(json.dumps(DELAY))
     started = run_cli("run", str(waits), "--no-wait", "--tag", "shop=eu", node=running).stdout.strip()
-    cancelled = run_cli("cancel", started, "--reason", "changed their mind", node=running)
+    cancelled = run_cli("executions", "cancel", started, "--reason", "changed their mind", node=running)
     assert cancelled.returncode == 0
-    got = run_cli("get", started, "--wait", "10", "--json", node=running)
+    got = run_cli("executions", "show", started, "--wait", "10", "--json", node=running)
     assert json.loads(got.stdout)["status"] == "cancelled"
-    listed = json.loads(run_cli("list", "--tag", "shop=eu", "--json", node=running).stdout)
+    listed = json.loads(run_cli("executions", "list", "--tag", "shop=eu", "--json", node=running).stdout)
     assert [item["id"] for item in listed["executions"]] == [started]
-    assert run_cli("watch", started, node=running).returncode == 1
-    assert "changed their mind" in run_cli("history", started, node=running).stdout
+    assert run_cli("executions", "watch", started, node=running).returncode == 1
+    assert "changed their mind" in run_cli("executions", "history", started, node=running).stdout
 
 
 @pytest.mark.parametrize("size", [1000, 3_000_000])
@@ -197,7 +197,7 @@ def test_a_file_is_uploaded_and_downloaded(running: NodeProcess, tmp_path: Path,
     assert len(ran.stdout) < 1000
     found = re.search(r"thaiyyal-node executions show (\S+) --output DIR", ran.stderr)
     assert found is not None
-    saved = run_cli("get", found[1], "--save", f"{tmp_path}/out/", node=running)
+    saved = run_cli("executions", "show", found[1], "--output", f"{tmp_path}/out/", node=running)
     assert (saved.returncode, saved.stdout) == (0, "")
     assert (tmp_path / "out" / "logo.png").read_bytes() == logo.read_bytes()
 
@@ -216,13 +216,13 @@ def test_ctrl_c_on_run_leaves_the_execution_running_and_says_how_to_follow(runni
         assert running_command.stderr is not None
         running_command.stdin.write(workflow.encode())
         running_command.stdin.close()
-        listing = ("list", "--tag", "ctrl=c", "--json")
+        listing = ("executions", "list", "--tag", "ctrl=c", "--json")
         items = eventually(lambda: json.loads(run_cli(*listing, node=running).stdout)["executions"])
         running_command.send_signal(2)
         error = running_command.stderr.read().decode()
         assert running_command.wait(10) == 130
     assert error == transcribed(f"thaiyyal-node executions watch {items[0]['id']}")
-    run_cli("cancel", items[0]["id"], node=running)
+    run_cli("executions", "cancel", items[0]["id"], node=running)
 
 
 def test_an_unreachable_node_is_one_line_and_status_3() -> None:
@@ -230,7 +230,7 @@ def test_an_unreachable_node_is_one_line_and_status_3() -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{closed.getsockname()[1]}"
-        ran = run_cli("list", "--node", address, timeout_s=60)
+        ran = run_cli("executions", "list", "--node", address, timeout_s=60)
     assert ran.returncode == 3
     assert ran.stderr == transcribed(f"http://{address}")
     assert "Traceback" not in ran.stderr

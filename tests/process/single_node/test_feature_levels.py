@@ -117,20 +117,27 @@ def test_cost_commands_need_their_level(tmp_path):
         assert_commands_need(
             COST_LEVEL,
             node,
-            ("cost",),
+            (
+                "cost",
+                "report",
+            ),
             ("cost", "prices", "set", str(ROOT / "examples/prices.toml")),
             ("cost", "export"),
             ("cost", "sizes"),
             ("cost", "sizes", "--nodes"),
-            ("cost", "budget", "default", "--month", "1"),
-            ("access", "quota", "default", "--cpu", "4"),
+            ("cost", "budgets", "set", "default", "--month", "1"),
+            ("access", "quotas", "set", "default", "--cpu", "4"),
         )
 
 
 def test_a_plain_fork_works_but_time_travel_needs_its_level(tmp_path):
     with node_below(RECORDING_LEVEL, tmp_path) as node, node.client() as client:
         id = client.start(WAITS, inputs={"n": 1}).id
-        commands = ("debug", id, "--at", "3"), ("fork", id, "--at", "3"), ("fork", id, "first", "--dry-run")
+        commands = (
+            ("debug", id, "--at", "3"),
+            ("executions", "fork", id, "--at", "3"),
+            ("executions", "fork", id, "first", "--dry-run"),
+        )
         assert_commands_need(RECORDING_LEVEL, node, *commands)
         assert client.fork(id, "first").raw["origin"] == id
         assert len(client.list().executions) == 2
@@ -143,11 +150,11 @@ def test_built_in_templates_work_but_catalogues_and_sample_data_need_their_level
         assert_commands_need(
             TEMPLATES_LEVEL,
             node,
-            ("catalogues", "add", "team", str(files.parent)),
+            ("templates", "catalogues", "create", "team", str(files.parent)),
             ("run", str(files / "workflow.json"), "--samples", str(files / "samples" / "ann.json")),
-            ("templates", "try", "order"),
+            ("templates", "test", "order"),
         )
-        assert "orders-to-sheet" in run_cli("templates", "search", "rows spreadsheet", node=node).stdout
+        assert "orders-to-sheet" in run_cli("templates", "list", "rows spreadsheet", node=node).stdout
         assert run_cli("templates", "use", "order", "--id", "made", node=node).returncode == 0
         assert [each.name for each in client.catalogues.list()] == ["built-in"]
         assert client.templates.origin("made")["state"] == "current"

@@ -47,7 +47,6 @@ def test_an_integration_is_added_used_and_deleted_by_name(running: NodeProcess, 
     assert "already installed" in cli(running, "integrations", "add", "sqlite")
     listed = json.loads(cli(running, "integrations", "list", "--json"))
     assert "sqlite" in [each["name"] for each in listed["bundled"] if each["installed"]]
-    assert json.loads(cli(running, "packages", "list", "--json")) == {"packages": listed["packages"]}
     assert json.loads(cli(running, "integrations", "show", "sqlite", "--json"))["name"] == "thaiyyal-sqlite"
 
     cli(running, *connect)
@@ -67,14 +66,13 @@ def test_an_explicit_index_supplies_only_the_dependencies(running: NodeProcess, 
         )
 
 
-@pytest.mark.parametrize("source", ["old command", "version", "wheels", "folder"])
+@pytest.mark.parametrize("source", ["version", "wheels", "folder"])
 def test_a_package_that_is_named_like_a_bundled_integration_can_still_be_added(
     running: NodeProcess, tmp_path: Path, source: str
 ) -> None:
     folder = make_wheel(tmp_path / "slack", "slack", SOURCE).parent
     with package_index(folder) as url:
         arguments = {
-            "old command": ("packages", "add", "slack", "--index-url", url),
             "version": ("integrations", "add", "slack==1.0.0", "--index-url", url),
             "wheels": ("integrations", "add", "slack", "--find-links", folder, "--no-index"),
             "folder": ("integrations", "add", "slack", "--no-index"),

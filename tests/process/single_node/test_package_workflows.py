@@ -52,7 +52,7 @@ def add(bench: EditorClient, folder: Path, name: str, version: str) -> None:
 @pytest.fixture(scope="module")
 def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EditorClient]:
     folder = tmp_path_factory.mktemp("packaged")
-    key = {"THAIYYAL_MASTER_KEY": run_cli("encryption", "new-key").stdout.strip()}
+    key = {"THAIYYAL_MASTER_KEY": run_cli("cluster", "encryption", "create-key").stdout.strip()}
     with node(folder / "node", env=key) as process:
         for version in "12":
             add(EditorClient(process), folder, "acme", version)
@@ -112,12 +112,12 @@ def test_a_folder_is_unchanged_until_a_newer_package_comes(bench: EditorClient, 
     (folder / "open.json").write_text(json.dumps(one_step("shop.query")))
     (folder / "held.json").write_text(json.dumps(one_step("shop.query") | {"packages": {"shop": "1"}}))
     add(bench, tmp_path, "shop", "1")
-    cli_output(bench, "workflows", "apply", folder)
-    cli_output(bench, "workflows", "plan", folder, "--check")
+    cli_output(bench, "apply", folder)
+    cli_output(bench, "plan", folder, "--check")
     cli_output(bench, "workflows", "diff", "open", folder / "open.json", "--check")
     assert cli_output(bench, "workflows", "export", folder) == transcribed(0)
     add(bench, tmp_path, "shop", "2")
-    plan = cli_output(bench, "workflows", "plan", folder)
+    plan = cli_output(bench, "plan", folder)
     assert plan == transcribed("packages.shop", 1)
     bench.node.stop()
     bench.node.start()
@@ -145,17 +145,19 @@ def test_children_and_forks_keep_their_version_and_history_outlives_its_removal(
         client.register_workflow(flow, workflow_id="desk")
         client.register_workflow(one_step("sub_workflow", workflow_id="desk@1"), workflow_id="parent")
         assert client.run(workflow_id="parent").final_output["value"] == "1"
-        [fork] = json.loads(run_cli("fork", first, "a", "--inputs", "{}", "--json", node=bench.node).stdout)
+        [fork] = json.loads(
+            run_cli("executions", "fork", first, "a", "--inputs", "{}", "--json", node=bench.node).stdout
+        )
         assert client.wait(fork["id"], timeout_s=30).final_output == "1"
-        removal = ("packages", "remove", "desk==1", "--drop-versions")
+        removal = ("integrations", "delete", "desk==1", "--drop-versions")
         assert cli_output(bench, *removal, status=4) == transcribed("parent@1")
         client.delete_workflow("parent")
         cli_output(bench, *removal)
         assert client.run(workflow_id="desk").final_output == "2"
-        assert "integrations add desk==1" in cli_output(bench, "fork", first, "a", status=4)
+        assert "integrations add desk==1" in cli_output(bench, "executions", "fork", first, "a", status=4)
         marks = {"inputs": {"mail": {"class": "personal"}}, "subject": "inputs.mail"}
         client.register_workflow(flow | marks, workflow_id="desk")
-    reencrypted = run_cli("data", "reseal", "desk", node=bench.node)
+    reencrypted = run_cli("privacy", "reclassify", "desk", node=bench.node)
     assert (reencrypted.returncode, reencrypted.stdout.splitlines()[0]) == (0, transcribed(4))
     asked = Request(f"{bench.node.address}/v1/executions/{first}", headers={"X-Thaiyyal-Masks": "all"})
     with urlopen(asked) as answer:

@@ -305,7 +305,7 @@ def test_links_work_in_another_tenant(process: NodeProcess) -> None:
 
 def test_a_new_key_invalidates_all_earlier_links(process: NodeProcess, client: SyncClient) -> None:
     waiting = started(client, "paid", wait_signal("paid"))
-    assert run_cli("encryption", "new-link-key", node=process).returncode == 0
+    assert run_cli("cluster", "encryption", "rotate-link-key", node=process).returncode == 0
     assert send(process, waiting.address).status == 404
     again = started(client, "paid", wait_signal("paid"))
     assert send(process, again.address).status == 200

@@ -100,8 +100,8 @@ def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
     file = tmp_path / "orders.json"
     definition = {"workflow": "order", "when": lines(tmp_path / "in", {"n": 1}, {"number": 2}, {"n": 3})}
     file.write_text(json.dumps(definition), "utf-8")
-    assert command("schedules", "put", "orders", str(file), "--dry-run") == transcribed("n")
-    assert command("schedules", "put", "orders", str(file)).splitlines()[0] == transcribed("lines.added")
+    assert command("schedules", "set", "orders", str(file), "--dry-run") == transcribed("n")
+    assert command("schedules", "set", "orders", str(file)).splitlines()[0] == transcribed("lines.added")
     log = ended(client, "orders", 3)
     assert [each.what for each in log] == ["started", "refused", "started"]
     refused = log[1].execution_id
@@ -110,7 +110,7 @@ def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
     assert (counts, partition) == (transcribed(3, 1), transcribed(cluster.ids["w0"], 32))
     assert re.search(r"\b1 \w+", counts)[0] in command("schedules", "list"), "the number of refused messages"
     assert f"--delivery {refused}" in command("schedules", "log", "orders")
-    assert "schedule_event" in command("get", refused)
+    assert "schedule_event" in command("executions", "show", refused)
     assert command("schedules", "next", "orders") == transcribed()
 
     with pytest.raises(ApiError, check=transcribed()):
@@ -119,7 +119,7 @@ def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
     definition["inputs"] = {"n": "{{ schedule.event.n ?? schedule.event.number }}"}
     client.schedules.put("orders", definition)
     assert client.wait(client.schedules.run("orders", delivery=refused).id).final_output == 2
-    assert command("schedules", "begin", "orders", "earliest") == transcribed("earliest")
+    assert command("schedules", "seek", "orders", "earliest") == transcribed("earliest")
     assert [each.status for each in ended(client, "orders", 7)[3:]] == ["completed"] * 4
     with pytest.raises(ApiError, match="orders"):
         client.packages.remove(client.schedules.get("orders").trigger.package)
@@ -128,8 +128,8 @@ def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
     with pytest.raises(ApiError, check=transcribed("lines.added", "No such file")):
         client.schedules.dry_run("orders", definition)
     file.write_text(json.dumps(definition), "utf-8")
-    assert "--positions keep" in command("schedules", "put", "orders", str(file))
-    assert "No such file" in command("schedules", "put", "orders", str(file), "--positions", "forget")
+    assert "--positions keep" in command("schedules", "set", "orders", str(file))
+    assert "No such file" in command("schedules", "set", "orders", str(file), "--positions", "forget")
     findings = json.loads(command("doctor", "--json"))["findings"]
     assert [each["text"] for each in findings if "orders" in each["text"]] == [transcribed()]
     client.schedules.delete("orders")

@@ -40,8 +40,9 @@ def run(
     Path("w").mkdir()
 
     def said(line: str, status: int = 0, *, group: str = "workflows") -> str:
+        words = line.split()
         with pytest.raises(SystemExit) as ended:
-            main([group, *line.split()])
+            main(words if words[0] in ("plan", "apply") else [group, *words])
         out, err = capsys.readouterr()
         assert ended.value.code == status, out + err
         if "--json" in line:
@@ -111,8 +112,8 @@ def test_exporting_a_manual_change_adopts_it_into_the_file(run: Run, client: Syn
     run("apply w")
     for value in (3, 4):
         write(order=flow(value))
-        assert run("apply w --hold") == transcribed(f"order@{value}")
-    run("plan w --hold --check")
+        assert run("apply w --stage") == transcribed(f"order@{value}")
+    run("plan w --stage --check")
     assert states(run) == {"order": "held"}
     assert run("apply w") == transcribed("order@4")
     assert client.get_workflow("order").name == "Orders"
@@ -135,12 +136,12 @@ def test_apply_neither_undoes_a_rollback_nor_interrupts_a_release(run: Run, clie
     assert run("apply w --force") == transcribed("order")
     run("plan w --check", 1)
     write(order=flow(3))
-    run("apply w --hold")
+    run("apply w --stage")
     run("release order@3 --steps 5%,100%")
     assert run("apply w") == transcribed("order")
     write(order=flow(4))
     assert run("apply w --force", 1) == transcribed("order@3")
-    assert run("apply w --hold") == transcribed("order@4")
+    assert run("apply w --stage") == transcribed("order@4")
     assert client.get_workflow("order").version == 1
 
 
@@ -185,7 +186,7 @@ def test_prune_deletes_nothing_by_mistake(run: Run, client: SyncClient) -> None:
     write(checkout=caller())
     assert run("apply w --prune --project p", 1) == transcribed()
     run("apply w")
-    run("put nightly --workflow order --every 1d", group="schedules")
+    run("set nightly --workflow order --every 1d", group="schedules")
     assert run("apply w --prune --project p", 1) == transcribed("checkout", "nightly")
     run("delete nightly", group="schedules")
     write(checkout=flow(1), order={"nods": []})
@@ -257,7 +258,7 @@ def test_signatures_beside_a_file_go_with_it(run: Run, client: SyncClient, tmp_p
     for name, ending in (("ann", "sig"), ("bob", "bob.sig")):
         signature = Key(tmp_path / name).sign(Path("w/order.json").read_bytes())
         Path(f"w/order.json.{ending}").write_text(signature)
-        run(f"keys add {name} {name}.pub", group="access")
+        run(f"keys create {name} {name}.pub", group="access")
         run("apply w")
     assert sorted(client.get_workflow("order").signers) == ["ann", "bob"]
     assert run("apply w --on code=1", 1) == transcribed()
@@ -268,19 +269,19 @@ def test_signatures_beside_a_file_go_with_it(run: Run, client: SyncClient, tmp_p
 def test_a_workflow_that_waits_for_approval_blocks_only_its_callers(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    token = json.loads(run("create ci --role author --json", group="access"))["text"]
+    token = json.loads(run("tokens create ci --role author --json", group="access"))["text"]
     Path("rule.cedar").write_text(
         '@id("orders") @agree("1 of role:admin") forbid (principal, action == Action::"workflows:write", '
         'resource == Workflow::"order") unless { principal in Role::"admin" };'
     )
-    run("rules put rule.cedar", group="access")
+    run("rules set rule.cedar", group="access")
     write(checkout=caller(), order=flow(1), refund=flow(1))
     with monkeypatch.context() as pipeline:
         pipeline.setenv("THAIYYAL_API_TOKEN", token)
         items = json.loads(run("apply w --json", 7))["workflows"]
     assert [each["result"] for each in items] == ["not_done", "waits", "live"]
-    run(f"agree {items[1]['request']}", group="decisions")
-    run(f"wait {items[1]['request']}", group="decisions")
+    run(f"approve {items[1]['request']}", group="approvals")
+    run(f"wait {items[1]['request']}", group="approvals")
     assert states(run) == {"checkout": "new"}
 
     write(order=flow(2))

@@ -100,7 +100,7 @@ async def test_a_backup_under_load_restores_every_acknowledged_execution(
         await asyncio.sleep(LOAD_S)
         await until(lambda: len(load.acknowledged) > 100)
         expected = dict(load.acknowledged)
-        done = await asyncio.to_thread(run_cli, "backup", str(file), "--json", node=old)
+        done = await asyncio.to_thread(run_cli, "cluster", "backup", str(file), "--json", node=old)
         await asyncio.sleep(LOAD_S / 4)
         load.stopped = True
         await loading
@@ -109,7 +109,9 @@ async def test_a_backup_under_load_restores_every_acknowledged_execution(
     summary = json.loads(done.stdout)
     assert summary["executions_live"] > 0, "the backup has what was under way"
     assert summary["executions_ended"] > 0
-    restored = await asyncio.to_thread(run_cli, "restore", str(file), "--data-dir", str(tmp_path / "new"))
+    restored = await asyncio.to_thread(
+        run_cli, "cluster", "restore", str(file), "--data-dir", str(tmp_path / "new")
+    )
     assert restored.returncode == 0, restored.stderr
     with node(tmp_path / "new") as new:
         new.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
@@ -135,7 +137,7 @@ async def test_a_node_does_not_start_from_an_interrupted_restore(
         await until(lambda: len(load.acknowledged) >= 4 * BATCH)
         load.stopped = True
         await loading
-        assert (await asyncio.to_thread(run_cli, "backup", str(file), node=old)).returncode == 0
+        assert (await asyncio.to_thread(run_cli, "cluster", "backup", str(file), node=old)).returncode == 0
         old.kill()
     refused = 0
     for stage in ("raft/incomplete", "live.db", "history.db", "raft/node_id", "raft/journal"):
@@ -156,7 +158,7 @@ async def test_a_node_does_not_start_from_an_interrupted_restore(
 
 def kill_restore_at(stage: str, file: Path, target: Path) -> bool:
     """Kill a restore as soon as the file `stage` exists. Return whether the restore was still incomplete."""
-    command = [sys.executable, "-m", "cli.main", "restore", str(file), "--data-dir", str(target)]
+    command = [sys.executable, "-m", "cli.main", "cluster", "restore", str(file), "--data-dir", str(target)]
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
     while not (target / stage).exists():
         assert process.poll() is None, f"it ended and made no {stage}"
@@ -181,7 +183,7 @@ def test_one_voter_of_three_recovers_alone_and_is_isolated_from_the_old_cluster(
         for name in ("v0", "v1", "v2"):
             cluster.nodes[name].kill()
         directory = cluster.nodes["v1"].data_dir
-        done = run_cli("recover", "--single", "--yes", "--data-dir", str(directory))
+        done = run_cli("cluster", "recover", "--single", "--yes", "--data-dir", str(directory))
         assert done.returncode == 0, done.stderr
         for name in ("v0", "v2"):
             assert cluster.ids[name] in done.stdout, "it names the voters whose writes may be lost"

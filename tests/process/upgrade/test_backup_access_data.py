@@ -40,8 +40,13 @@ def test_a_restore_has_secret_links_keys_and_the_egress_log_but_no_linked_secret
         served.request("POST", "/v1/access/keys/ann", {"key": key.decode()})
         assert [run(served, id, READS)["status"] for id in ("refund", "pay")] == ["completed", "failed"]
         before = eventually(lambda: kept(served), what="the uses")
-        assert run_cli("backup", str(tmp_path / "backup"), node=served).returncode == 0
-    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "backup"), node=served).returncode == 0
+    assert (
+        run_cli(
+            "cluster", "restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")
+        ).returncode
+        == 0
+    )
     restored = b"".join(path.read_bytes() for path in (tmp_path / "new").rglob("*") if path.is_file())
     assert (b"file:db" in restored, b"of-the-database" in restored) == (True, False)
     with node(tmp_path / "new", *options) as served:

@@ -87,12 +87,12 @@ async def test_an_older_backup_with_the_newest_keys_decrypts_all_but_erased_subj
         scan = {"$payload": admin.send("PUT", "/v1/payloads", ANN * 5000)["payload"]}
         ann, bob = admin.run(AT_ONCE, {"email": ANN, "scan": scan}), admin.run(AT_ONCE, {"email": BOB})
         live_ann, live_bob = (admin.start(LATER, {"email": each}) for each in (ANN, BOB))
-        assert json.loads(command("backup", first, "--json", node=running).stdout)["keys"]["file"] == str(
-            first_keys
-        )
+        assert json.loads(command("cluster", "backup", first, "--json", node=running).stdout)["keys"][
+            "file"
+        ] == str(first_keys)
         of_ann, of_bob = secrets_of(first_keys, ann, live_ann), secrets_of(first_keys, bob, live_bob)
         erase(admin, ANN)
-        command("backup", second, node=running)
+        command("cluster", "backup", second, node=running)
         async with Client([running.address]) as client:
             with pytest.raises(ApiError, match="keys=1"):
                 await anext(client.cluster.backup())
@@ -129,10 +129,10 @@ def test_a_demoted_voter_also_erases_its_keys(tmp_path):
         leader = cluster.leader()
         admin = Person(leader)
         ann = admin.run(AT_ONCE, {"email": ANN})
-        command("backup", tmp_path / "file", node=leader)
+        command("cluster", "backup", tmp_path / "file", node=leader)
         secrets = secrets_of(tmp_path / "file.keys", ann)
         name = next(name for name, each in cluster.nodes.items() if each is not leader)
-        command("drain", cluster.ids[name], "--give-up-vote", "--yes", "--wait", node=leader)
+        command("cluster", "drain", cluster.ids[name], "--give-up-vote", "--yes", "--wait", node=leader)
         assert files_with(secrets, cluster.directory / name)
         erase(admin, ANN)
     assert files_with(secrets, cluster.directory) == []

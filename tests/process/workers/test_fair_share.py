@@ -37,13 +37,13 @@ def taking(seconds: float, **resources: object) -> dict[str, object]:
 
 def test_tenants_with_tasks_of_10_ms_and_of_1_s_have_half_of_the_time_each(tmp_path):
     with node(tmp_path / "node", "--load", STEPS, "--slots", "1") as served:
-        assert run_cli("queues", "pause", "default", node=served).returncode == 0
+        assert run_cli("cluster", "queues", "pause", "default", node=served).returncode == 0
         for tenant, seconds in (("short", 0.01), ("long", 1.0)):
             with SyncClient(served.address, tenant=tenant) as client:
                 client.register_workflow(taking(seconds), workflow_id="take")
                 for _ in range(int((0.7 * WATCHED_S + 8) / seconds)):
                     client.start(workflow_id="take")
-        assert run_cli("queues", "resume", "default", node=served).returncode == 0
+        assert run_cli("cluster", "queues", "resume", "default", node=served).returncode == 0
         time.sleep(WATCHED_S)
         lines = served.request("GET", "/v1/usage?by=tenant")["usage"]
     had = {line["tenant"]: line["wall_s"] for line in lines}

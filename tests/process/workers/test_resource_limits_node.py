@@ -45,7 +45,7 @@ def test_members_and_doctor_report_limit_enforcement_and_capacity(small):
     node_scenarios.members_command_shows_limits(small, limits_of(small))
     found = " ".join(run_cli("doctor", node=small).stdout.split()).partition(" limits ")[2]
     assert "cpu=0/4,memory=0/0.5GiB,gpu=0/1" in found
-    (member,) = json.loads(run_cli("members", "--json", node=small).stdout)
+    (member,) = json.loads(run_cli("cluster", "members", "--json", node=small).stdout)
     assert member["offered"] == {"cpu": 4, "memory": 512 * MIB, "gpu": 1}
     assert member["why_watched"] in found
     assert bool(member["why_watched"]) == (limits_of(small) == "watched")

@@ -58,7 +58,7 @@ def test_a_node_without_a_sandbox_gets_no_python_step_and_the_reason_is_reported
 
     worker_of(cluster)
     assert voter.request("GET", f"/v1/executions/{id}?wait_s=25")["final_output"] == 3
-    shown = run_cli("members", node=voter)
+    shown = run_cli("cluster", "members", node=voter)
     assert [line.split("\t")[-2] for line in shown.stdout.splitlines()] == ["no", "yes"]
     assert re.search(rf"{voter_id[:6]}.*\bbwrap\b", shown.stderr)
 

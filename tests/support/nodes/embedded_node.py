@@ -5,7 +5,7 @@ Most tests take the `tenant` fixture, which is a new tenant on the node that the
     def test_run(tenant: Tenant) -> None:
         with tenant.client() as client:
             execution = client.run(WORKFLOW)
-        assert tenant.cli("get", execution.id).returncode == 0
+        assert tenant.cli("executions", "show", execution.id).returncode == 0
 
 A test that needs other options of `start`, restarts the node or changes the whole cluster starts a private node:
 

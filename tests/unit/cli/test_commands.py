@@ -119,17 +119,17 @@ async def test_list_prints_lines_for_awk_and_json_for_programs(
     served: Served, command: Command, number: str
 ) -> None:
     await command("run", number, "--node", served.address)
-    _, out, _ = await command("list", "--node", served.address)
+    _, out, _ = await command("executions", "list", "--node", served.address)
     [line] = out.splitlines()
     assert line.split("\t")[:3] == [served.execution_ids()[0], "completed", "1/1"]
-    _, out, _ = await command("list", "--json", "--node", served.address)
+    _, out, _ = await command("executions", "list", "--json", "--node", served.address)
     assert json.loads(out)["executions"][0]["workflow_id"] == "w"
 
 
 @pytest.mark.parametrize(
     ("arguments", "values"),
     [
-        ("list", ["thaiyyal-node run"]),
+        ("executions list", ["thaiyyal-node run"]),
         ("workflows list", ["thaiyyal-node workflows register"]),
         ("kv list", ["thaiyyal-node kv set"]),
         ("kv list flags/", []),
@@ -146,11 +146,11 @@ async def test_an_empty_list_says_what_to_do_next(
 async def test_get_shows_steps_and_results(served: Served, command: Command, number: str) -> None:
     await command("run", number, "--node", served.address)
     execution_id = served.execution_ids()[0]
-    status, out, _ = await command("get", execution_id, "--node", served.address)
+    status, out, _ = await command("executions", "show", execution_id, "--node", served.address)
     assert status == 0
     assert "number" in out
     assert "result    5" in out
-    _, out, _ = await command("get", execution_id, "--json", "--node", served.address)
+    _, out, _ = await command("executions", "show", execution_id, "--json", "--node", served.address)
     assert json.loads(out)["steps"][0]["id"] == "a"
 
 
@@ -169,13 +169,13 @@ async def test_get_waits_longer_than_a_node_lets_one_request_wait(
         return await get(id, **others)
 
     monkeypatch.setattr(served.engine, "get", end_of_a_wait)
-    _, out, _ = await command("get", execution_id, "--wait", "3600", "--node", served.address)
+    _, out, _ = await command("executions", "show", execution_id, "--wait", "3600", "--node", served.address)
     assert ("cancelled" in out, len(waits)) == (True, 2)
 
 
 async def test_watch_prints_events_until_the_end(served: Served, command: Command) -> None:
     execution_id = await started(served, HOLD)
-    watching = asyncio.create_task(command("watch", execution_id, "--node", served.address))
+    watching = asyncio.create_task(command("executions", "watch", execution_id, "--node", served.address))
     await until(lambda: served.api.streams.used)
     served.finish(execution_id)
     status, out, _ = await watching
@@ -189,7 +189,7 @@ async def test_watch_with_json_prints_one_event_per_line(
 ) -> None:
     await command("run", number, "--node", served.address)
     execution_id = served.execution_ids()[0]
-    _, out, _ = await command("watch", execution_id, "--json", "--node", served.address)
+    _, out, _ = await command("executions", "watch", execution_id, "--json", "--node", served.address)
     assert [json.loads(line)["type"] for line in out.splitlines()] == [
         kind for _, kind in served.history(execution_id)
     ]
@@ -206,9 +206,9 @@ async def test_why_prints_what_would_unblock_each_step(served: Served, command: 
 
 async def test_a_signal_says_whether_a_step_has_taken_it(served: Served, command: Command) -> None:
     execution_id = await started(served, then_signal(HOLD, "later"))
-    buffered = await command("signal", execution_id, "later", "--node", served.address)
+    buffered = await command("executions", "signal", execution_id, "later", "--node", served.address)
     assert (buffered.status, buffered.err) == (0, transcribed("go"))
-    taken = await command("signal", execution_id, "go", "--node", served.address)
+    taken = await command("executions", "signal", execution_id, "go", "--node", served.address)
     assert (taken.status, taken.err) == (0, transcribed())
 
 
@@ -224,7 +224,9 @@ async def test_a_signal_that_decides_a_race_does_not_say_that_the_loser_is_await
         ],
         "edges": [{"source": name, "target": "first"} for name in names],
     }
-    taken = await command("signal", await started(served, race), "paid", "--node", served.address)
+    taken = await command(
+        "executions", "signal", await started(served, race), "paid", "--node", served.address
+    )
     assert (taken.status, taken.err) == (0, transcribed("withdrawn"))
 
 
@@ -233,7 +235,7 @@ async def test_operations_record_the_actor_and_reason(served: Served, command: C
     for name in ("pause", "resume", "retry", "terminate"):
         execution_id = failed if name == "retry" else waiting
         options = ("--reason", "because", "--by", "ann", "--node", served.address)
-        status, out, _ = await command(name, execution_id, *options)
+        status, out, _ = await command("executions", name, execution_id, *options)
         assert (status, execution_id in out) == (0, True)
     recorded = [
         (type(each.operation).__name__, each.operation.by, each.operation.reason)
@@ -244,21 +246,23 @@ async def test_operations_record_the_actor_and_reason(served: Served, command: C
     ]
     keys = [each.key for each in served.engine.received(OperateOnExecution)]
     assert len(set(keys)) == 4
-    status, _, err = await command("pause", execution_id, "--node", served.address)
+    status, _, err = await command("executions", "pause", execution_id, "--node", served.address)
     assert (status, err) == (4, transcribed())
 
 
 async def test_queues_are_paused_and_resumed(served: Served, command: Command) -> None:
     node = ("--node", served.address)
-    status, out, _ = await command("queues", "pause", "gpu", "--by", "ann", "--reason", "repair", *node)
+    status, out, _ = await command(
+        "cluster", "queues", "pause", "gpu", "--by", "ann", "--reason", "repair", *node
+    )
     rows = {line.split()[0]: line.split() for line in out.splitlines()}
     assert (status, rows["gpu"][-2:], "default" in rows) == (0, ["anonymous", "repair"], True)
-    _, out, _ = await command("queues", "list", "--json", *node)
+    _, out, _ = await command("cluster", "queues", "list", "--json", *node)
     assert [(queue["name"], queue["claimed_by"]) for queue in json.loads(out) if queue["paused"]] == [
         ("gpu", "ann")
     ]
-    assert (await command("queues", "resume", "gpu", *node))[0] == 0
-    status, _, err = await command("queues", "resume", "gpu", *node)
+    assert (await command("cluster", "queues", "resume", "gpu", *node))[0] == 0
+    status, _, err = await command("cluster", "queues", "resume", "gpu", *node)
     assert (status, err) == (4, transcribed())
 
 
@@ -266,12 +270,12 @@ async def test_usage_is_shown_per_workflow_and_in_total(served: Served, command:
     for _ in range(2):
         served.tenant.request("POST", "/v1/executions", {"workflow": NUMBER, "wait_s": 60})
     status, out, _ = await command(
-        "usage", "--since", "2026-01-01", "--tenant", served.tenant.name, "--node", served.address
+        "cost", "usage", "--since", "2026-01-01", "--tenant", served.tenant.name, "--node", served.address
     )
     line, total = out.splitlines()
     assert (status, line.split()[:4]) == (0, [served.tenant.name, "w", "2", "2"])
     assert total.split()[:3] == ["total", "2", "2"]
-    status, _, err = await command("usage", "--since", "yesterday", "--node", served.address)
+    status, _, err = await command("cost", "usage", "--since", "yesterday", "--node", served.address)
     assert (status, err) == (4, transcribed("invalid_query"))
 
 
@@ -281,22 +285,26 @@ async def test_breakers_are_shown_and_forced(served: Served, command: Command) -
         ListBreakers: lambda _: [BREAKER],
         ForceBreakerState: lambda force: [replace(BREAKER, state=force.state, forced=True, by=force.by)],
     }
-    status, out, _ = await command("breakers", *node)
+    status, out, _ = await command("cluster", "breakers", "list", *node)
     assert (status, out.split()[:5]) == (0, ["ab", "open", "t", "http", "h:443"])
-    status, out, _ = await command("breakers", "force", "ab", "closed", "--by", "ann", "--json", *node)
+    status, out, _ = await command(
+        "cluster", "breakers", "force", "ab", "closed", "--by", "ann", "--json", *node
+    )
     assert [(b["state"], b["forced"], b["by"]) for b in json.loads(out)] == [("closed", True, "ann")]
     served.engine.responses.clear()
-    status, _, err = await command("breakers", "force", "cd", "auto", *node)
+    status, _, err = await command("cluster", "breakers", "force", "cd", "auto", *node)
     assert (status != 0, err) == (True, transcribed())
 
 
 async def test_skip_and_fork_carry_values(served: Served, command: Command) -> None:
     execution_id = await started(served, shop_loop(type="wait_signal", data={"name": "paid"}, policy={}))
     node = ("--node", served.address)
-    status, _, err = await command("skip", execution_id, "pay", "--value", "[1]", "--path", "2", *node)
+    status, _, err = await command(
+        "executions", "skip", execution_id, "pay", "--value", "[1]", "--path", "2", *node
+    )
     assert status == 0, err
     options = ("--inputs", '{"n": 1}', "--result", "order=3", *node)
-    status, _, err = await command("fork", execution_id, "each", *options)
+    status, _, err = await command("executions", "fork", execution_id, "each", *options)
     assert status == 0, err
     skip, fork = [each.operation for each in served.engine.received(OperateOnExecution)]
     assert (skip.step, skip.path, decode(skip.value)) == ("pay", (2,), [1.0])
@@ -304,8 +312,8 @@ async def test_skip_and_fork_carry_values(served: Served, command: Command) -> N
     assert {name: decode(value) for name, value in fork.results.items()} == {"order": 3.0}
     assert len(fork.id) == 26
     for wrong in (
-        ("skip", execution_id, "pay", "--value", "{"),
-        ("fork", execution_id, "each", "--inputs", "3"),
+        ("executions", "skip", execution_id, "pay", "--value", "{"),
+        ("executions", "fork", execution_id, "each", "--inputs", "3"),
     ):
         status, _, err = await command(*wrong, *node)
         assert (status, err) == (2, transcribed())
@@ -313,9 +321,11 @@ async def test_skip_and_fork_carry_values(served: Served, command: Command) -> N
 
 async def test_cancel_and_history(served: Served, command: Command) -> None:
     execution_id = await started(served, HOLD)
-    status, out, _ = await command("cancel", execution_id, "--reason", "enough", "--node", served.address)
+    status, out, _ = await command(
+        "executions", "cancel", execution_id, "--reason", "enough", "--node", served.address
+    )
     assert (status, out.split()) == (0, [execution_id, "cancelled"])
-    _, out, _ = await command("history", execution_id, "--node", served.address)
+    _, out, _ = await command("executions", "history", execution_id, "--node", served.address)
     assert [line.split("  ")[1] for line in out.splitlines()] == [
         kind for _, kind in served.history(execution_id)
     ]
@@ -328,8 +338,8 @@ async def test_one_rejected_execution_does_not_block_or_hide_the_others(
     node = ("--node", served.address)
     first, last = [await started(served, FAIL if operation == "retry" else HOLD) for _ in range(2)]
     if operation == "resume":
-        await command("pause", first, last, *node)
-    status, out, err = await command(operation, first, "nope", last, *node)
+        await command("executions", "pause", first, last, *node)
+    status, out, err = await command("executions", operation, first, "nope", last, *node)
     assert (status, [line.split()[0] for line in out.splitlines()]) == (4, [first, last])
     assert err == transcribed("nope", 1, 3)
 
@@ -340,7 +350,7 @@ async def test_status_and_version(served: Served, command: Command) -> None:
     assert "raft.term\t" not in out  # shown only with --all
     _, out, _ = await command("status", "--all", "--node", served.address)
     assert "raft.term\t" in out
-    status, out, _ = await command("version")
+    status, out, _ = await command("self", "version")
     assert (status, out.startswith("thaiyyal-node ")) == (0, True)
 
 
@@ -366,7 +376,7 @@ async def test_an_unreadable_ca_prints_a_one_line_error(
     if text is not None:
         path.write_text(text)
     monkeypatch.setenv("THAIYYAL_CA", str(path))
-    status, _, err = await command("list")
+    status, _, err = await command("executions", "list")
     assert status == 2
     [line] = err.splitlines()
     assert str(path) in line
@@ -383,17 +393,17 @@ async def test_an_unreadable_ca_prints_a_one_line_error(
         (["run", "missing.json", "--input", "x"], ["NAME=VALUE"]),
         (["run", "missing.json", "-i", "a=1", "-i", "a=2"], []),
         (["run", "missing.json", "--node", "http://h/path"], []),
-        (["list", "--node", "::::"], []),
-        (["list", "--node", ","], []),
+        (["executions", "list", "--node", "::::"], []),
+        (["executions", "list", "--node", ","], []),
         (["kv", "set", "x", "\udcff"], ["UTF-8"]),
         (["run", "missing.json", "--priority", "11"], ["0<=x<=9"]),
-        (["list", "--status", "done"], []),
-        (["list", "--tag", "x"], ["NAME=VALUE"]),
+        (["executions", "list", "--status", "done"], []),
+        (["executions", "list", "--tag", "x"], ["NAME=VALUE"]),
         (["start", "--api", "nope"], []),
         (["start", "--slots", "0"], ["`auto`"]),
-        (["get"], []),
+        (["executions", "show"], []),
         (["gte", "x"], []),
-        (["list", "--lmit", "3"], ["--limit"]),
+        (["executions", "list", "--lmit", "3"], ["--limit"]),
     ],
 )
 async def test_bad_arguments_are_exit_status_2_and_a_clear_line(
@@ -462,13 +472,15 @@ async def test_rejected_inputs_are_reported_in_command_line_syntax(
 
 async def test_a_hint_names_only_the_node_that_responded(served: Served, command: Command) -> None:
     node = served.address.removeprefix("http://")
-    _, _, err = await command("get", "nope", "--node", f"{node},{node.replace('127.0.0.1', 'localhost')}")
+    _, _, err = await command(
+        "executions", "show", "nope", "--node", f"{node},{node.replace('127.0.0.1', 'localhost')}"
+    )
     assert f"`THAIYYAL_NODE={node} thaiyyal-node executions list`" in err
 
 
 async def test_an_unknown_execution_is_exit_status_4(served: Served, command: Command) -> None:
-    for name in ("get", "watch", "history", "cancel"):
-        status, _, err = await command(name, "nope", "--node", served.address)
+    for name in ("show", "watch", "history", "cancel"):
+        status, _, err = await command("executions", name, "nope", "--node", served.address)
         assert (status, "not_found" in err) == (4, True)
         assert (
             f"`THAIYYAL_NODE={served.address.removeprefix('http://')} thaiyyal-node executions list`" in err

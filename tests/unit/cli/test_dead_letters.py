@@ -84,7 +84,7 @@ async def test_redrive_accepts_several_ids_or_an_edited_input(
 
 async def test_each_rejected_id_is_reported(served: Served, command: Command) -> None:
     ids = add_dead_letters(served.tenant, 1)
-    status, out, err = await command("dead-letters", "purge", ids[0], "dl-999999", "--node", served.address)
+    status, out, err = await command("dead-letters", "delete", ids[0], "dl-999999", "--node", served.address)
     assert status == 4
     assert out.startswith(ids[0])
     assert "dl-999999: " in err
@@ -95,14 +95,14 @@ async def test_each_rejected_id_is_reported(served: Served, command: Command) ->
     "arguments",
     [
         ("redrive",),
-        ("purge", "dl-1", "--queue", "q"),
-        ("purge", "dl-1", "--all"),
+        ("delete", "dl-1", "--queue", "q"),
+        ("delete", "dl-1", "--all"),
         ("redrive", "--input", "1"),
         ("redrive", "dl-1", "dl-2", "--input", "1"),
         ("redrive", "dl-1", "--input", "{"),
-        ("purge", "--up-to", "dl-3"),
+        ("delete", "--up-to", "dl-3"),
         ("list", "--older-than", "soon"),
-        ("purge", "--queue", "default"),  # no terminal for the confirmation
+        ("delete", "--queue", "default"),  # no terminal for the confirmation
     ],
 )
 async def test_invalid_or_ambiguous_arguments_are_rejected(
@@ -118,7 +118,7 @@ async def test_invalid_or_ambiguous_arguments_are_rejected(
 async def test_bulk_actions_support_a_dry_run(served: Served, command: Command) -> None:
     ids = add_dead_letters(served.tenant, 2)
     where = ("--node", served.address)
-    _, out, _ = await command("dead-letters", "purge", "--queue", "default", "--dry-run", *where)
+    _, out, _ = await command("dead-letters", "delete", "--queue", "default", "--dry-run", *where)
     assert out.splitlines()[0].replace(ids[1], "NEWEST") == transcribed(2, "NEWEST")
     assert len(dead_letter_ids(served.tenant)) == 2
     status, out, _ = await command("dead-letters", "redrive", "--queue", "default", "--yes", *where)
@@ -131,7 +131,7 @@ async def test_bulk_actions_support_a_dry_run(served: Served, command: Command) 
     await until(lambda: len(dead_letter_ids(served.tenant)) == 2, what="both steps to fail again")
     newest = dead_letter_ids(served.tenant)[-1]
     for count, up_to in ((2, newest), (0, "dl-0")):
-        _, out, _ = await command("dead-letters", "purge", "--all", "--yes", "--json", *where)
+        _, out, _ = await command("dead-letters", "delete", "--all", "--yes", "--json", *where)
         assert json.loads(out) == {"matched": count, "done": count, "up_to": up_to}
 
 

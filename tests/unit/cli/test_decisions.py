@@ -79,13 +79,13 @@ async def create_change_request(asked_by: CommandAsUser, file: str, id: str = "p
 
 async def test_a_change_request_is_listed_and_approved(asked_by: CommandAsUser, file: str) -> None:
     request = await create_change_request(asked_by, file)
-    status, out, err = await asked_by("fay/finance", "decisions")
+    status, out, err = await asked_by("fay/finance", "approvals", "list")
     assert (status, out.split("\t")[:2]) == (0, [request, "art registers payout: 1 step changed"])
     assert out.endswith("\tyou\n")
     assert err == transcribed(request)
-    _, out, _ = await asked_by("art/authors", "decisions")
+    _, out, _ = await asked_by("art/authors", "approvals", "list")
     assert out.endswith("\t1 of finance\n")
-    _, out, _ = await asked_by("fay/finance", "decisions", "show", request)
+    _, out, _ = await asked_by("fay/finance", "approvals", "show", request)
     changed = [line.strip() for line in out.splitlines() if line[:1] in ("+", "-")]
     assert changed == [
         "--- workflow payout",
@@ -93,27 +93,29 @@ async def test_a_change_request_is_listed_and_approved(asked_by: CommandAsUser, 
         '-        "expression": "2"',
         '+        "expression": "3"',
     ]
-    status, _, err = await asked_by("fay/finance", "decisions", "agree", request, "--comment", "as discussed")
+    status, _, err = await asked_by(
+        "fay/finance", "approvals", "approve", request, "--comment", "as discussed"
+    )
     assert (status, err) == (0, f"{request}: done\n")
-    assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 0
-    _, out, _ = await asked_by("art/authors", "decisions", "show", request)
+    assert (await asked_by("art/authors", "approvals", "wait", request))[0] == 0
+    _, out, _ = await asked_by("art/authors", "approvals", "show", request)
     assert "approved  jwt:fay, 0 s ago: as discussed\n" in out
-    assert (await asked_by("fay/finance", "decisions")).err == transcribed()
-    _, out, _ = await asked_by("fay/finance", "decisions", "--all", "--json")
+    assert (await asked_by("fay/finance", "approvals", "list")).err == transcribed()
+    _, out, _ = await asked_by("fay/finance", "approvals", "list", "--all", "--json")
     assert [each["status"] for each in json.loads(out)["decisions"]] == ["done"]
 
 
 async def test_a_rejected_or_withdrawn_request_is_not_executed(asked_by: CommandAsUser, file: str) -> None:
     request = await create_change_request(asked_by, file)
-    status, _, err = await asked_by("art/authors", "decisions", "agree", request)
+    status, _, err = await asked_by("art/authors", "approvals", "approve", request)
     assert (status, err) == (4, transcribed())
-    status, _, err = await asked_by("art/authors", "decisions", "wait", request, "--timeout", "0.01")
+    status, _, err = await asked_by("art/authors", "approvals", "wait", request, "--timeout", "0.01")
     assert (status, err) == (7, transcribed(request))
-    status, _, err = await asked_by("fay/finance", "decisions", "refuse", request, "--comment", "too much")
+    status, _, err = await asked_by("fay/finance", "approvals", "reject", request, "--comment", "too much")
     assert (status, err) == (0, f"{request}: refused by jwt:fay: too much\n")
-    assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 1
+    assert (await asked_by("art/authors", "approvals", "wait", request))[0] == 1
     request = await create_change_request(asked_by, file)
-    status, _, err = await asked_by("art/authors", "decisions", "withdraw", request)
+    status, _, err = await asked_by("art/authors", "approvals", "withdraw", request)
     assert (status, err) == (0, f"{request}: withdrawn by jwt:art\n")
 
 
@@ -121,8 +123,8 @@ async def test_rejecting_an_urgent_change_does_not_claim_to_undo_it(
     asked_by: CommandAsUser, file: str
 ) -> None:
     await asked_by("art/authors", "workflows", "register", file, "--id", "wages", "--urgent", "INC-812")
-    await asked_by("fay/finance", "decisions", "refuse", "rq-1")
-    status, _, err = await asked_by("art/authors", "decisions", "wait", "rq-1")
+    await asked_by("fay/finance", "approvals", "reject", "rq-1")
+    status, _, err = await asked_by("art/authors", "approvals", "wait", "rq-1")
     assert (status, err) == (1, transcribed())
 
 
@@ -130,13 +132,18 @@ async def test_an_urgent_request_is_executed_if_the_policy_permits_it(
     asked_by: CommandAsUser, file: str
 ) -> None:
     refused = await asked_by(
-        "art/authors", "decisions", "urgent", await create_change_request(asked_by, file), "--why", "INC-812"
+        "art/authors",
+        "approvals",
+        "break-glass",
+        await create_change_request(asked_by, file),
+        "--why",
+        "INC-812",
     )
     assert (refused.status, "@urgent" in refused.err) == (4, True)
     request = await create_change_request(asked_by, file, "wages")
-    status, _, err = await asked_by("art/authors", "decisions", "urgent", request, "--why", "INC-812")
+    status, _, err = await asked_by("art/authors", "approvals", "break-glass", request, "--why", "INC-812")
     assert (status, err) == (0, transcribed(request, "1 of finance"))
-    assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 0
+    assert (await asked_by("art/authors", "approvals", "wait", request))[0] == 0
 
 
 async def test_an_approval_is_decided_by_the_name_in_the_list(
@@ -146,20 +153,20 @@ async def test_an_approval_is_decided_by_the_name_in_the_list(
         ids = [(await root.start(workflow(approvers=["ann", "bob"], needed=2))).id for _ in range(2)]
     for id in ids:
         await until(lambda id=id: waits(node.v2, id))
-    _, out, _ = await asked_by("ann/operators", "decisions")
+    _, out, _ = await asked_by("ann/operators", "approvals", "list")
     lines = [line.split("\t") for line in out.splitlines()]
     assert [(line[0], line[1]) for line in lines] == [
         (f"{id}/boss", transcribed("boss", "2")) for id in reversed(ids)
     ]
-    assert (await asked_by("ann/operators", "decisions", "show", lines[1][0])).out.startswith(ids[0])
-    status, _, err = await asked_by("ann/operators", "decisions", "agree", lines[1][0])
+    assert (await asked_by("ann/operators", "approvals", "show", lines[1][0])).out.startswith(ids[0])
+    status, _, err = await asked_by("ann/operators", "approvals", "approve", lines[1][0])
     assert (status, err) == (0, transcribed(f"{ids[0]}/boss", "approved"))
     status, _, err = await asked_by(
-        "bob/operators", "decisions", "refuse", f"{ids[1]}/boss", "--comment", "no"
+        "bob/operators", "approvals", "reject", f"{ids[1]}/boss", "--comment", "no"
     )
     assert (status, err) == (0, f"{ids[1]}/boss: rejected\n")
-    assert (await asked_by("eve/operators", "decisions", "agree", f"{ids[0]}/boss")).status == 4
-    assert (await asked_by("eve/operators", "decisions", "wait", f"{ids[0]}/boss")).status == 2
+    assert (await asked_by("eve/operators", "approvals", "approve", f"{ids[0]}/boss")).status == 4
+    assert (await asked_by("eve/operators", "approvals", "wait", f"{ids[0]}/boss")).status == 2
 
 
 async def test_a_pending_change_does_not_block_the_others_in_a_batch(
@@ -168,7 +175,7 @@ async def test_a_pending_change_does_not_block_the_others_in_a_batch(
     async with node.client("root", "admins") as root:
         other = (await root.start(workflow())).id
         payout = (await root.start(workflow_id="payout")).id
-    status, out, err = await asked_by("ann/operators", "cancel", payout, other)
+    status, out, err = await asked_by("ann/operators", "executions", "cancel", payout, other)
     assert (status, out.split()[0]) == (7, other)
     assert err == transcribed(f"{payout}: payout", "1 of finance", "rq-", "1 of 2")
 
@@ -275,11 +282,11 @@ async def test_several_changes_wait_together(node: ApprovalsNode, asked_by: Comm
     async with node.client("root", "admins") as root:
         ids = [(await root.start(workflow_id="payout")).id for _ in range(2)]
     status, _, err = await run_with_decision(
-        node, "refuse", asked_by("ann/operators", "cancel", *ids, "--wait"), 2
+        node, "refuse", asked_by("ann/operators", "executions", "cancel", *ids, "--wait"), 2
     )
     assert (status, err.splitlines()[-1]) == (1, transcribed("2"))
     status, out, _ = await run_with_decision(
-        node, "agree", asked_by("ann/operators", "cancel", *ids, "--wait"), 2
+        node, "agree", asked_by("ann/operators", "executions", "cancel", *ids, "--wait"), 2
     )
     assert (status, [line.split()[0] for line in out.splitlines()]) == (0, ids)
 
@@ -290,11 +297,14 @@ async def test_run_can_wait_for_approval_without_waiting_for_the_execution(
     await put_rule(node, 'principal, action == Action::"executions:start", resource')
     run = ("run", "--id", "payout", "--no-wait")
     status, out, _ = await run_with_decision(node, "agree", asked_by("ann/operators", *run, "--wait"))
-    assert (status, (await asked_by("ann/operators", "get", out.strip())).out.split()[0]) == (0, out.strip())
+    assert (status, (await asked_by("ann/operators", "executions", "show", out.strip())).out.split()[0]) == (
+        0,
+        out.strip(),
+    )
     assert (
-        await asked_by("ann/operators", "decisions", "wait", "rq-1")
+        await asked_by("ann/operators", "approvals", "wait", "rq-1")
     ).err == f"rq-1: done: execution {out}"
-    assert f"result    execution {out}" in (await asked_by("ann/operators", "decisions", "show", "rq-1")).out
+    assert f"result    execution {out}" in (await asked_by("ann/operators", "approvals", "show", "rq-1")).out
 
 
 async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: CommandAsUser, file: str) -> None:
@@ -302,8 +312,8 @@ async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: CommandAs
     status, out, err = await asked_by(*register, "--id", "wages", "--urgent", "INC-812")
     assert (status, out) == (0, "wages version 1\n")
     assert err == transcribed("rq-1", "1 of finance")
-    assert (await asked_by("fay/finance", "decisions")).out.rpartition("\t")[2] == transcribed()
-    assert '"expression": "3"' in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
+    assert (await asked_by("fay/finance", "approvals", "list")).out.rpartition("\t")[2] == transcribed()
+    assert '"expression": "3"' in (await asked_by("fay/finance", "approvals", "show", "rq-1")).out
     status, _, err = await asked_by(*register, "--urgent", "INC-812")
     assert (status, err) == (7, transcribed("approvals wait rq-2"))
     for reason in (" ", "--wait", "x" * 1001):
@@ -315,12 +325,12 @@ async def test_the_approver_sees_which_execution_is_affected(
 ) -> None:
     async with node.client("root", "admins") as root:
         id = (await root.start(workflow_id="payout")).id
-    assert (await asked_by("ann/operators", "cancel", id)).status == 7
+    assert (await asked_by("ann/operators", "executions", "cancel", id)).status == 7
     assert (
         f"call      POST /v1/executions/{id}/cancel\n"
-        in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
+        in (await asked_by("fay/finance", "approvals", "show", "rq-1")).out
     )
-    assert f"ann cancels execution {id} of payout" in (await asked_by("fay/finance", "decisions")).out
+    assert f"ann cancels execution {id} of payout" in (await asked_by("fay/finance", "approvals", "list")).out
 
 
 async def test_request_content_is_shown_as_escaped_text(node: ApprovalsNode, asked_by: CommandAsUser) -> None:
@@ -332,8 +342,8 @@ async def test_request_content_is_shown_as_escaped_text(node: ApprovalsNode, ask
         ):
             with pytest.raises((ApprovalRequired, ApiError)):
                 await call
-    assert (await asked_by("fay/finance", "decisions")).status == 0
-    status, out, _ = await asked_by("fay/finance", "decisions", "show", "rq-1")
+    assert (await asked_by("fay/finance", "approvals", "list")).status == 0
+    status, out, _ = await asked_by("fay/finance", "approvals", "show", "rq-1")
     assert (status, r'"to": "[red]\u202eeve\x9b2J"' in out) == (0, True)
 
 
@@ -341,7 +351,7 @@ async def test_changes_to_a_value_and_to_cluster_policies_are_shown_as_diffs(
     node: ApprovalsNode, asked_by: CommandAsUser, tmp_path: Path
 ) -> None:
     async def changed(request: str, who: str = "fay/finance") -> list[str]:
-        out = (await asked_by(who, "decisions", "show", request)).out
+        out = (await asked_by(who, "approvals", "show", request)).out
         return [line[0] + line[1:].strip() for line in out.splitlines() if line[:1] in ("+", "-")][2:]
 
     await asked_by("root/admins", "kv", "set", "limit", "1")
@@ -353,7 +363,7 @@ async def test_changes_to_a_value_and_to_cluster_policies_are_shown_as_diffs(
     file = tmp_path / "all.cedar"
     for text, status in ((RULES, 0), (RULES.replace("30m", "8h"), 7)):
         file.write_text(text)
-        put = await asked_by("root/admins/everywhere", "access", "rules", "put", str(file), "--everywhere")
+        put = await asked_by("root/admins/everywhere", "access", "rules", "set", str(file), "--everywhere")
         assert put.status == status
     assert [line[0] + line[-7:] for line in await changed("rq-3", "root/admins/everywhere")] == [
         '-("30m")',
@@ -368,8 +378,10 @@ async def test_a_dry_run_preview_does_not_become_the_change_request(
     async with node.client("root", "admins") as root:
         await root.register_workflow(workflow(), workflow_id="report")
         await root.schedules.put("nightly", {"workflow": "report", "when": {"cron": "0 2 * * *"}})
-    days = ("--from", "2020-01-01", "--to", "2020-01-03")
-    status, _, err = await asked_by("ann/operators", "schedules", "backfill", "nightly", *days, "--yes")
+    days = ("--since", "2020-01-01", "--before", "2020-01-03")
+    status, _, err = await asked_by(
+        "ann/operators", "schedules", "backfills", "create", "nightly", *days, "--yes"
+    )
     async with node.client("fay", "finance") as fay:
         [waits], _ = await fay.decisions.list()
         assert (status, waits.id in err) == (7, True)
@@ -399,7 +411,7 @@ async def test_why_names_the_policies_that_require_approval_or_permit_a_call(ask
     assert await why("root/admins", "executions:read") == transcribed("yes", "admin", "default")
     assert await why("sue/support", "executions:read") == transcribed("no:", "guest", "default")
     given = await asked_by(
-        "root/admins", "access", "ask", "author", "--who", "sue", "--for", "1h", "--why", "INC-812"
+        "root/admins", "access", "request", "author", "--who", "sue", "--for", "1h", "--why", "INC-812"
     )
     [grant] = json.loads((await asked_by("root/admins", "access", "grants", "--json")).out)
     id, end = grant["id"], local_time_text(grant["until"])
@@ -417,9 +429,18 @@ async def test_why_names_the_policies_that_require_approval_or_permit_a_call(ask
 
 async def test_the_approver_of_a_role_sees_its_duration_and_scope(asked_by: CommandAsUser) -> None:
     await asked_by(
-        "sue/support", "access", "ask", "operator", "--for", "2h", "--workflow", "refund", "--why", "INC-812"
+        "sue/support",
+        "access",
+        "request",
+        "operator",
+        "--for",
+        "2h",
+        "--workflow",
+        "refund",
+        "--why",
+        "INC-812",
     )
-    assert (await asked_by("root/admins", "decisions")).out == transcribed(
+    assert (await asked_by("root/admins", "approvals", "list")).out == transcribed(
         "sue", "operator", "refund, 2 h", "INC-812"
     )
 
@@ -438,10 +459,10 @@ async def test_policies_are_read_in_any_encoding_and_removed_ones_are_listed(
         monkeypatch.setenv("THAIYYAL_API_TOKEN", token("root", "admins"))
         monkeypatch.setenv("THAIYYAL_NODE", node.address)
         assert (await command("access", "rules", "plan", str(file))).status == 0
-        status, out, err = await command("access", "rules", "put", str(file))
+        status, out, err = await command("access", "rules", "set", str(file))
         assert (status, out, err) == (0, "support\tpermit\t\n", transcribed("1"))
         file.write_text("// nothing")
-        assert (await command("access", "rules", "put", str(file), "--yes")).err == transcribed("support")
+        assert (await command("access", "rules", "set", str(file), "--yes")).err == transcribed("support")
 
 
 async def test_the_approver_of_an_urgent_change_sees_its_diff(
@@ -451,8 +472,8 @@ async def test_the_approver_of_an_urgent_change_sees_its_diff(
         await root.register_workflow(workflow("1", "2"), workflow_id="bonus")
     await put_rule(node, 'principal, action == Action::"workflows:write", resource == Workflow::"bonus"')
     await asked_by("art/authors", "workflows", "register", file, "--id", "bonus", "--urgent", "INC-812")
-    assert "art registers bonus: 1 step changed" in (await asked_by("fay/finance", "decisions")).out
-    assert '-        "expression": "2"' in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
+    assert "art registers bonus: 1 step changed" in (await asked_by("fay/finance", "approvals", "list")).out
+    assert '-        "expression": "2"' in (await asked_by("fay/finance", "approvals", "show", "rq-1")).out
 
 
 async def test_a_wait_continues_when_another_policy_requires_approval(
@@ -482,9 +503,9 @@ async def test_an_approval_form_is_shown_and_submitted(
     async with node.client("root", "admins") as root:
         id = (await root.start(workflow(**APPROVAL_DATA))).id
     await until(lambda: waits(node.v2, id))
-    listed = (await asked_by("ann/operators", "decisions")).out
+    listed = (await asked_by("ann/operators", "approvals", "list")).out
     assert listed.split("\t")[:2] == [f"{id}/boss", "an execution: Refund \\u202e120?"]
-    _, out, err = await asked_by("ann/operators", "decisions", "show", f"{id}/boss")
+    _, out, err = await asked_by("ann/operators", "approvals", "show", f"{id}/boss")
     assert out.splitlines()[2:] == [
         "waits for ann",
         "text      Late.",
@@ -496,18 +517,18 @@ async def test_an_approval_form_is_shown_and_submitted(
     ]
     assert f"approvals answer {id}/boss refund|voucher" in err
 
-    answer = ("ann/operators", "decisions", "answer", f"{id}/boss")
+    answer = ("ann/operators", "approvals", "answer", f"{id}/boss")
     status, _, err = await asked_by(*answer, "voucher")
     assert (status, err) == (4, transcribed("voucher", "--field code=VALUE"))
     assert (await asked_by(*answer, "cash")).status == 2
-    assert (await asked_by("ann/operators", "decisions", "agree", f"{id}/boss")).status == 2
+    assert (await asked_by("ann/operators", "approvals", "approve", f"{id}/boss")).status == 2
     (tmp_path / "scan.pdf").write_bytes(b"%PDF")
     given = ("--field", "code=4711", "--file", f"scan={tmp_path / 'scan.pdf'}", "--comment", "sorry")
     assert await asked_by(*answer, "voucher", *given) == (0, "", f"{id}/boss: chose voucher\n")
-    out = (await asked_by("ann/operators", "decisions", "show", f"{id}/boss")).out
+    out = (await asked_by("ann/operators", "approvals", "show", f"{id}/boss")).out
     assert "answer    jwt:ann chose voucher" in out
     assert "scan: scan.pdf (application/pdf, 4 bytes)" in out
-    shown = json.loads((await asked_by("ann/operators", "decisions", "show", f"{id}/boss", "--json")).out)
+    shown = json.loads((await asked_by("ann/operators", "approvals", "show", f"{id}/boss", "--json")).out)
     assert (shown["id"], shown["question"]["decisions"][0]["answer"]["code"]) == (id, "4711")
 
 
@@ -517,17 +538,17 @@ async def test_an_approval_supports_clarification_replies_and_delegation(
     async with node.client("art", "authors") as art:
         id = f"{(await art.start(workflow(**APPROVAL_DATA))).id}/boss"
     await until(lambda: waits(node.v2, id.removesuffix("/boss")))
-    assert (await asked_by("ann/operators", "decisions", "ask-back", id, "Insured?")).status == 0
-    assert (await asked_by("art/authors", "decisions")).out.rpartition("\t")[2] == transcribed()
-    assert (await asked_by("art/authors", "decisions", "reply", id, "No.")).status == 0
+    assert (await asked_by("ann/operators", "approvals", "ask", id, "Insured?")).status == 0
+    assert (await asked_by("art/authors", "approvals", "list")).out.rpartition("\t")[2] == transcribed()
+    assert (await asked_by("art/authors", "approvals", "reply", id, "No.")).status == 0
     assert (
-        await asked_by("ann/operators", "decisions", "hand-on", id, "bob", "--comment", "away")
+        await asked_by("ann/operators", "approvals", "delegate", id, "bob", "--comment", "away")
     ).status == 0
-    out = (await asked_by("bob/operators", "decisions", "show", id)).out
+    out = (await asked_by("bob/operators", "approvals", "show", id)).out
     assert [line for line in out.splitlines() if line.endswith(("Insured?", "No.", "away"))] == [
         transcribed("jwt:ann", "Insured?"),
         transcribed("jwt:art", "No."),
         transcribed("jwt:ann", "bob", "away"),
     ]
-    assert (await asked_by("bob/operators", "decisions", "answer", id, "refund")).status == 0
-    assert (await asked_by("bob/operators", "decisions", "reply", "rq-1", "No.")).status == 2
+    assert (await asked_by("bob/operators", "approvals", "answer", id, "refund")).status == 0
+    assert (await asked_by("bob/operators", "approvals", "reply", "rq-1", "No.")).status == 2

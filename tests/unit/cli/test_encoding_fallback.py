@@ -80,7 +80,21 @@ def test_a_broken_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path
     assert ended.value.code == 0
 
 
-@pytest.mark.parametrize("arguments", [("version",), ("--help",), ("examples",)])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        (
+            "self",
+            "version",
+        ),
+        ("--help",),
+        (
+            "workflows",
+            "examples",
+            "list",
+        ),
+    ],
+)
 def test_output_to_a_full_disk_prints_a_one_line_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], arguments: tuple[str, ...]
 ) -> None:
@@ -95,6 +109,6 @@ def test_output_to_a_full_disk_prints_a_one_line_error(
 def test_a_command_that_was_started_with_its_output_closed_works(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdout", None)
     with pytest.raises(SystemExit) as ended:
-        main(["version"])
+        main(["self", "version"])
     sys.stdout.close()
     assert ended.value.code == 0

@@ -23,17 +23,19 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 async def test_every_example_is_listed_with_a_description(command: Command) -> None:
-    lines = [line.split("\t") for line in (await command("examples")).out.splitlines()]
+    lines = [line.split("\t") for line in (await command("workflows", "examples", "list")).out.splitlines()]
     assert [name for name, _ in lines] == NAMES
     assert all(len(about) > 20 for _, about in lines)
-    assert [found["name"] for found in json.loads((await command("examples", "--json")).out)] == NAMES
+    assert [
+        found["name"] for found in json.loads((await command("workflows", "examples", "list", "--json")).out)
+    ] == NAMES
 
 
 @pytest.mark.parametrize("name", NAMES)
 async def test_a_written_example_is_complete_and_its_commands_name_existing_files(
     command: Command, name: str
 ) -> None:
-    status, out, err = await command("examples", "write", name)
+    status, out, err = await command("workflows", "examples", "write", name)
     assert status == 0
     assert {f"examples/{name}.json", f"examples/inputs/{name}.json"} <= set(out.split())
     commands = [line for line in err.splitlines() if line.startswith("  ")]
@@ -45,7 +47,7 @@ async def test_a_written_example_is_complete_and_its_commands_name_existing_file
 
 
 async def test_the_first_example_runs_with_the_printed_command(command: Command) -> None:
-    _, _, err = await command("examples", "write", "order")
+    _, _, err = await command("workflows", "examples", "write", "order")
     typed = next(line for line in err.splitlines() if "thaiyyal-node run" in line)
     ran = await command(*shlex.split(typed)[1:], "--local", "--json")
     expected = json.loads((ROOT / "examples" / "expected" / "order.json").read_text())
@@ -53,18 +55,18 @@ async def test_the_first_example_runs_with_the_printed_command(command: Command)
 
 
 async def test_a_modified_copy_is_overwritten_only_with_force(command: Command) -> None:
-    await command("examples", "write", "order")
-    assert (await command("examples", "write", "order")).status == 0
+    await command("workflows", "examples", "write", "order")
+    assert (await command("workflows", "examples", "write", "order")).status == 0
     Path("examples/order.json").write_text("mine")
-    status, _, err = await command("examples", "write", "all")
+    status, _, err = await command("workflows", "examples", "write", "all")
     assert (status, err) == (2, transcribed("examples/order.json"))
     assert Path("examples/order.json").read_text() == "mine"
-    assert (await command("examples", "write", "all", "--force")).status == 0
+    assert (await command("workflows", "examples", "write", "all", "--force")).status == 0
     assert Path("examples/order.json").read_text() != "mine"
 
 
 async def test_an_unknown_name_gets_the_known_ones(command: Command) -> None:
-    status, _, err = await command("examples", "write", "ordr")
+    status, _, err = await command("workflows", "examples", "write", "ordr")
     assert (status, "the examples are crawl, digest, etl" in err) == (2, True)
 
 

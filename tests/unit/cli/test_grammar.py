@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
-from collections.abc import Iterator
-from pathlib import Path
 
 import click
-import pytest
 
-from cli.aliases import COMMAND_ALIASES, DEFAULT_VERBS, OPTION_ALIASES
-from cli.command_registry import load_command
-from cli.main import commands
 from tests.support.command_tree import groups, leaves, tree
 
-RELEASES = Path(__file__).parents[2] / "data/releases"
 EVERYDAY = {
     "init",
     "dev",
@@ -143,7 +135,7 @@ def test_every_command_has_an_example_of_itself() -> None:
 
 
 def load_path(words: list[str]) -> click.Command | None:
-    """Return the command that the first words name, by current names only."""
+    """Return the command that the first words name."""
     paths = (" ".join(words[:count]) for count in range(len(words), 0, -1))
     return next((leaves()[path] for path in paths if path in leaves()), None)
 
@@ -161,30 +153,3 @@ def test_every_example_uses_current_commands_and_options() -> None:
                 given = {word.partition("=")[0] for word in words if re.match(r"--?[a-z]", word)}
                 wrong += [(path, name) for name in given - (accepted - old)]
     assert wrong == []
-
-
-def test_every_alias_is_hidden_and_leads_to_a_current_command() -> None:
-    assert [old for old, new in COMMAND_ALIASES.items() if old in tree() or new not in tree()] == []
-    assert [group for group, verb in DEFAULT_VERBS.items() if f"{group} {verb}" not in leaves()] == []
-    for path, aliases in OPTION_ALIASES.items():
-        for old, new in aliases:
-            assert old not in options_of(load_command(path)), (path, old)
-            assert any(new in each.opts for each in load_command(path).params), (path, new)
-
-
-@pytest.mark.parametrize("surface", sorted(RELEASES.glob("surface-*.json")), ids=lambda path: path.stem)
-def test_every_released_command_accepts_its_released_options(surface: Path) -> None:
-    def missing(command: click.Command | None, released: dict, path: str) -> Iterator[str]:
-        if command is None:
-            yield path
-            return
-        names = {name for each in command.params for name in each.opts + each.secondary_opts}
-        for name, inner in released.items():
-            if name.endswith(" "):
-                yield from missing(
-                    command.get_command(click.Context(command), name.strip()), inner, path + name
-                )
-            elif name not in names:
-                yield path + name
-
-    assert list(missing(commands, json.loads(surface.read_text())["commands"], "")) == []

@@ -204,16 +204,30 @@ async def test_values_of_signals_skips_and_forks_come_from_files_too(
         served, then_signal(shop(type="wait_signal", data={"name": "paid"}, policy={}), "go")
     )
     for payload in ("@order.json", "@sales.csv", '{"n": 2}'):
-        assert (await command("signal", execution_id, "go", "--payload", payload, *node)).status == 0
+        assert (
+            await command("executions", "signal", execution_id, "go", "--payload", payload, *node)
+        ).status == 0
     assert [decode(each.payload) for each in served.engine.received(SendSignal)] == [
         {"n": 1.0},
         CSV,
         {"n": 2.0},
     ]
-    assert (await command("signal", execution_id, "go", "--payload", "no json", *node)).status == 2
-    assert (await command("skip", execution_id, "pay", "--value", "@order.json", *node)).status == 0
+    assert (
+        await command("executions", "signal", execution_id, "go", "--payload", "no json", *node)
+    ).status == 2
+    assert (
+        await command("executions", "skip", execution_id, "pay", "--value", "@order.json", *node)
+    ).status == 0
     await command(
-        "fork", execution_id, "pay", "--inputs", "@order.json", "--result", "order=@sales.csv", *node
+        "executions",
+        "fork",
+        execution_id,
+        "pay",
+        "--inputs",
+        "@order.json",
+        "--result",
+        "order=@sales.csv",
+        *node,
     )
     skip, fork = [each.operation for each in served.engine.received(OperateOnExecution)]
     assert decode(skip.value) == decode(fork.inputs) == {"n": 1.0}
@@ -226,7 +240,7 @@ async def test_a_value_that_is_neither_json_nor_a_file_is_a_string(
 ) -> None:
     node = ("--node", served.address)
     assert (await command("kv", "set", "sales", text, *node)).status == 0
-    assert json.loads((await command("kv", "get", "sales", *node)).out) == text
+    assert json.loads((await command("kv", "show", "sales", *node)).out) == text
     if not text.startswith("@"):
         assert (await command("run", workflow, "-i", f"x={text}", *node)).status == 0
         assert inputs_of(served) == {"x": text}
@@ -236,5 +250,5 @@ async def test_an_out_of_range_number_prints_a_one_line_error(command: Command, 
     Path("big.json").write_text('{"nodes": [{"id": "a", "type": "number", "data": {"value": 1e999}}]}')
     status, _, err = await command("run", "big.json")
     assert (status, "maximum of 1.8e308" in err) == (1, True)
-    status, _, err = await command("signal", "e", "go", "--payload", "1e999")
+    status, _, err = await command("executions", "signal", "e", "go", "--payload", "1e999")
     assert (status, err) == (2, transcribed("1e999"))

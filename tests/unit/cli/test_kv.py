@@ -15,7 +15,7 @@ async def test_values_are_set_shown_listed_and_deleted(served: Served, command: 
     revision = served.tenant.request("GET", "/v1/kv/flags%2Fa")["revision"]
     assert (status, err.replace(str(revision), "REVISION")) == (0, transcribed("flags/a", "REVISION"))
     await command("kv", "set", "flags/b", "no json", "--node", served.address)
-    _, out, _ = await command("kv", "get", "flags/a", "--node", served.address)
+    _, out, _ = await command("kv", "show", "flags/a", "--node", served.address)
     assert json.loads(out) == {"new": True}
     _, out, err = await command("kv", "list", "flags/", "--limit", "1", "--node", served.address)
     assert out.split("\t")[0] == "flags/a"
@@ -30,7 +30,7 @@ async def test_values_are_set_shown_listed_and_deleted(served: Served, command: 
     assert status != 0
     assert {str(revision), "conflict"} <= set(re.findall(r"\w+", err))
     assert (await command("kv", "delete", "flags/a", "--node", served.address))[0] == 0
-    status, _, err = await command("kv", "get", "flags/a", "--node", served.address)
+    status, _, err = await command("kv", "show", "flags/a", "--node", served.address)
     assert status != 0
     assert "not_found" in err
 

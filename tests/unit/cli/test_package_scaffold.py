@@ -39,6 +39,6 @@ def test_a_new_package_passes_its_own_tests_and_is_not_written_over(tmp_path, mo
 def test_an_invalid_module_name_is_rejected(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     output = CliRunner().invoke(new_command, [name]).output
-    note_command(["packages"], output)
+    note_command(["integrations"], output)
     assert output == transcribed()
     assert not any(tmp_path.iterdir())

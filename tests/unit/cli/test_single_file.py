@@ -81,8 +81,8 @@ def test_it_is_installed_only_into_a_folder_of_its_own(tmp_path, monkeypatch, fa
     folder = tmp_path / "above" / "to"
     (folder / "bin" if fault == "has a bin" else folder).mkdir(parents=True)
     folder.parent.chmod(0o757 if fault == "is open" else 0o755)
-    done = CliRunner().invoke(commands, ["install", str(folder)])
-    note_command(["install"], done.output)
+    done = CliRunner().invoke(commands, ["self", "install", str(folder)])
+    note_command(["self", "install"], done.output)
     assert (done.exit_code, done.output, (folder / "versions").exists()) == (2, transcribed(), False)
 
 
@@ -181,17 +181,17 @@ def test_commands_in_messages_use_the_invoked_file_name(
 
 def test_the_python_command_runs_the_node_interpreter_with_all_arguments() -> None:
     code = "import sys; print(sys.prefix, sys.argv[1:])"
-    printed = output(sys.executable, "-m", "cli.main", "python", "-c", code, "--", "--help")
+    printed = output(sys.executable, "-m", "cli.main", "self", "python", "-c", code, "--", "--help")
     assert printed == f"{sys.prefix} ['--', '--help']"
 
 
 def test_an_environment_without_pip_suggests_the_uv_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cli.server.commands.python.find_spec", lambda name: None)
-    done = CliRunner().invoke(commands, ["python", "-m", "pip", "install", "pandas"])
+    done = CliRunner().invoke(commands, ["self", "python", "-m", "pip", "install", "pandas"])
     assert done.exit_code == 1
     assert "uv pip install pandas --python " in done.output
 
 
 def test_only_the_single_file_installs_itself(tmp_path: Path) -> None:
-    done = CliRunner().invoke(commands, ["install", str(tmp_path / "to")])
+    done = CliRunner().invoke(commands, ["self", "install", str(tmp_path / "to")])
     assert (done.exit_code, list(tmp_path.iterdir())) == (2, [])

@@ -1,4 +1,4 @@
-"""Checks that the help in docs/reference/cli.md is current, and that help texts fit a terminal."""
+"""Checks that help texts fit a terminal."""
 
 from __future__ import annotations
 
@@ -7,18 +7,6 @@ import pytest
 from click.testing import CliRunner
 
 from cli.main import commands
-from tests.unit.docs.overview import DOCUMENT, OLD_NAMES, renewed, with_current_aliases
-
-
-def test_the_help_is_current_and_complete() -> None:
-    text = DOCUMENT.read_text()
-    assert renewed(text) == text, "run: python -m tests.unit.docs.overview"
-    assert "..." not in renewed("```\nUsage: thaiyyal-node [OPTIONS] COMMAND\n```\n").replace("[ARGS]...", "")
-
-
-def test_the_page_of_old_names_lists_every_alias() -> None:
-    text = OLD_NAMES.read_text()
-    assert with_current_aliases(text) == text, "run: python -m tests.unit.docs.overview"
 
 
 @pytest.mark.parametrize("name", list(commands.list_commands(click.Context(commands))))

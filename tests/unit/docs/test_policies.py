@@ -68,7 +68,7 @@ async def test_access_why_for_a_step_prints_the_documented_output(
     async with approvals_node(tmp_path) as node:
         monkeypatch.setenv("THAIYYAL_NODE", node.address)
         monkeypatch.setenv("THAIYYAL_API_TOKEN", token("ada", "admins"))
-        _, out, err = await command("access", "rules", "put", str(tmp_path / "shop.cedar"))
+        _, out, err = await command("access", "rules", "set", str(tmp_path / "shop.cedar"))
         assert _lines(out) == ["bank permit connect", "login permit secret"]
         assert SANDBOX_NOTE in err
         for arguments, printed in shown:

@@ -118,4 +118,4 @@ def test_a_refused_join_ends_with_the_line_to_paste(reason: str, place: str, las
 def test_suggested_commands_preserve_the_program_path() -> None:
     command = StartCommand("./thaiyyal node.pyz", (("--token-file", ("f",)),))
     assert command.with_options(token="TOKEN") == "'./thaiyyal node.pyz' start --token TOKEN"
-    assert command.subcommand("members") == "'./thaiyyal node.pyz' members"
+    assert command.subcommand("status") == "'./thaiyyal node.pyz' status"

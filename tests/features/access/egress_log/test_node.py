@@ -97,12 +97,12 @@ def test_the_same_run_passes_in_the_sandbox_under_the_suggested_policies(served,
     ]
     rules = tmp_path / "shop.cedar"
     rules.write_text(
-        CliRunner().invoke(commands, ["access", "reach", "refund", "--node", served.address]).stdout
+        CliRunner().invoke(commands, ["access", "egress-log", "refund", "--node", served.address]).stdout
     )
     plan = say(served, "access", "rules", "plan", str(rules))
     assert plan.splitlines()[1:] == [transcribed("connect", 1)]
     assert "refund/" not in plan
-    assert say(served, "access", "rules", "put", str(rules)) == transcribed(4)
+    assert say(served, "access", "rules", "set", str(rules)) == transcribed(4)
     again = run(served, "refund")
     assert (again["status"], refused(served, again)) == ("completed", [])
     assert [use["count"] for use in reach(served, "refund")["uses"]] == [2] * 4

@@ -47,7 +47,7 @@ def test_a_file_without_rules_needs_confirmation(
     tenant.request("PUT", "/v1/access/rules", {"text": SANDBOX})
     monkeypatch.setattr("os.isatty", lambda descriptor: typed is not None)
 
-    done = tenant.cli("access", "rules", "put", str(file), *options, stdin=typed or "")
+    done = tenant.cli("access", "rules", "set", str(file), *options, stdin=typed or "")
 
     assert (done.returncode == 0) == is_removed
     assert (tenant.request("GET", "/v1/access/rules")["rules"] == []) == is_removed

@@ -55,7 +55,7 @@ class Terminal:
             return process.returncode, out + err
 
     def log_in(self, person: Person, *options: str) -> tuple[int, str]:
-        with self.begin("login", *options, self.node.address) as process:
+        with self.begin("access", "login", *options, self.node.address) as process:
             prompts = process.stderr if "--json" in options else process.stdout
             assert prompts is not None
             shown = ""
@@ -105,9 +105,9 @@ def test_all_commands_and_clients_use_the_login_until_logout(terminal: Terminal)
         with SyncClient(terminal.node.address) as client:
             assert client.access.whoami()["subject"] == "jwt:ann"
         token = terminal.kept()["refresh_token"]
-        assert terminal.run("logout", terminal.node.address) == (0, transcribed())
+        assert terminal.run("access", "logout", terminal.node.address) == (0, transcribed())
         assert terminal.run("access", "whoami")[0] == 4
-        assert terminal.run("logout") == (1, transcribed(terminal.node.address))
+        assert terminal.run("access", "logout") == (1, transcribed(terminal.node.address))
         with pytest.raises(Exception, match="410"):
             terminal.node.request("POST", "/v1/login:renew", {"refresh_token": token})
 
@@ -155,11 +155,11 @@ def test_only_a_fresh_login_satisfies_a_policy_on_login_age(terminal: Terminal) 
         terminal.log_in(ada)
         with SyncClient(terminal.node.address) as client:
             client.access.put_rules(rule)
-            while (listed := terminal.run("access", "list"))[0] == 0:
+            while (listed := terminal.run("access", "tokens", "list"))[0] == 0:
                 pass
             assert (listed[0], "thaiyyal-node access login --fresh" in listed[1]) == (4, True), listed
             terminal.change(expires_at=time.time() - 1)
-            assert "login_too_old" in terminal.run("access", "list")[1], "a renewed one is as old"
+            assert "login_too_old" in terminal.run("access", "tokens", "list")[1], "a renewed one is as old"
             assert terminal.log_in(ada, "--fresh")[0] == 0
             assert ada.proofs == 2
             client.access.put_rules("", remove_all=True)  # A running client picks up the new login too.

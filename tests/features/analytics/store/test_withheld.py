@@ -47,8 +47,8 @@ def assert_same_durations(node, client):
         assert client.get(id).duration_s == seconds
         query = {"query": f'{{ execution(id: "{id}") {{ durationS }} }}'}
         assert node.request("POST", "/v1/graphql", query)["data"]["execution"]["durationS"] == seconds
-    assert f"{seconds:.3f} s" in run_cli("get", id, node=node).stdout
-    assert f"{seconds:.3f} s" in run_cli("list", node=node).stdout
+    assert f"{seconds:.3f} s" in run_cli("executions", "show", id, node=node).stdout
+    assert f"{seconds:.3f} s" in run_cli("executions", "list", node=node).stdout
     [statistics] = node.request("GET", "/v1/statistics")["workflows"]
     insight = client.analytics.time("order")
     assert [statistics["p50_s"], statistics["p95_s"]] == pytest.approx(
@@ -90,8 +90,8 @@ def test_a_correction_withholds_a_fact_from_its_own_row_and_a_classification_fro
         )
 
         # Re-encrypting the corrected executions must not remove `total` either.
-        assert run_cli("data", "mark", "order", "--step", "fee=payment", node=node).returncode == 0
-        assert run_cli("data", "reseal", "order", node=node).returncode == 0
+        assert run_cli("privacy", "classify", "order", "--step", "fee=payment", node=node).returncode == 0
+        assert run_cli("privacy", "reclassify", "order", node=node).returncode == 0
         assert sums() == (5, 175, 5, None, {"total": 2, "fee": 5})
 
         classified = ORDER | {"inputs": ORDER["inputs"] | {"items": {"type": "number", "class": "health"}}}

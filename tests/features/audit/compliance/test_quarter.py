@@ -42,15 +42,17 @@ def exceptions(report):
     }
 
 
+def period_options(quarter):
+    return f"--since {quarter.first} --before {quarter.last + timedelta(days=1)}"
+
+
 @pytest.fixture
 def write(quarter, command, tmp_path, monkeypatch):
     """Return a function that writes a report and returns its folder."""
     monkeypatch.setenv("THAIYYAL_NODE", quarter.node.address)
 
     def written(standard, name="q"):
-        command(
-            f"compliance report {standard} --from {quarter.first} --to {quarter.last} --out {tmp_path / name}"
-        )
+        command(f"audit compliance report {standard} {period_options(quarter)} --output {tmp_path / name}")
         return tmp_path / name
 
     return written
@@ -137,7 +139,7 @@ def test_an_admin_of_a_tenant_sees_only_its_own(quarter):
 def test_a_report_says_when_it_found_no_data_for_a_tenant(quarter, command, monkeypatch):
     monkeypatch.setenv("THAIYYAL_NODE", quarter.node.address)
     said = [
-        command(f"compliance report soc2 --from {quarter.first} --to {quarter.last} --tenant {name}")
+        command(f"audit compliance report soc2 {period_options(quarter)} --tenant {name}")
         for name in ("shop", "shpo")
     ]
     known, misspelt = (each.splitlines() for each in said)
@@ -177,8 +179,8 @@ def test_every_format_starts_with_the_organization_the_period_and_the_author(
 ):
     monkeypatch.setenv("THAIYYAL_NODE", quarter.node.address)
     monkeypatch.setenv("THAIYYAL_API_TOKEN", quarter.issuer.token("ada", "admins"))
-    period, folder = f"--from {quarter.first} --to {quarter.last}", tmp_path / "q"
-    printed = command(f"compliance report soc2 {period} --organization 'Müller <AG>' --out {folder}")
+    period, folder = period_options(quarter), tmp_path / "q"
+    printed = command(f"audit compliance report soc2 {period} --organization 'Müller <AG>' --output {folder}")
     page, oscal, report = (
         (folder / name).read_text() for name in ("index.html", "oscal.json", "report.json")
     )
@@ -208,7 +210,7 @@ def test_a_report_of_release_0_22_can_still_be_read_for_verification(quarter):
 
 def test_verify_finds_a_changed_a_missing_and_a_foreign_file(quarter, write, command, tmp_path):
     folder = write("pci")
-    verify = f"compliance verify {folder} --ca {quarter.node.data_dir}/security/ca.crt"
+    verify = f"audit compliance verify {folder} --ca {quarter.node.data_dir}/security/ca.crt"
     (folder / "mine.txt").write_text("")
     said = command(verify)
     assert said == transcribed("PCI DSS 4.0.1", quarter.first, quarter.last, "mine.txt")
@@ -226,14 +228,14 @@ def test_verify_finds_a_changed_a_missing_and_a_foreign_file(quarter, write, com
 
 
 def test_the_command_reports_errors_and_overwrites_nothing_without_force(quarter, write, command):
-    folder, period = write("gdpr"), f"--from {quarter.first} --to {quarter.last}"
-    assert command(f"compliance report soc2 {period} --out {folder}", 2) == transcribed()
-    said = command(f"compliance report soc2 {period} --out {folder} --force --check", 1)
+    folder, period = write("gdpr"), period_options(quarter)
+    assert command(f"audit compliance report soc2 {period} --output {folder}", 2) == transcribed()
+    said = command(f"audit compliance report soc2 {period} --output {folder} --force --check", 1)
     assert said.splitlines()[4] == transcribed()
     assert "workflows-agreed" in said
     assert not (folder / "processing.csv").exists()
-    assert command("compliance report soc2 --from 2026-02-01 --to 2026-01-01", 2) == transcribed()
-    assert "8.2.6" in command("compliance checks pci")
+    assert command("audit compliance report soc2 --since 2026-02-01 --before 2026-01-01", 2) == transcribed()
+    assert "8.2.6" in command("audit compliance checks pci")
     for query in ("from=2026-02-30&to=2026-03-01", "to=2026-03-01", "from=2026-03-02&to=2026-03-01"):
         with pytest.raises(Refused, match="400 invalid_query"):
             quarter.root.get(f"/v1/compliance/reports/soc2?{query}")
@@ -318,9 +320,9 @@ def test_a_review_by_form_revokes_access_and_is_audited(quarter, review, tmp_pat
 def test_a_review_rejects_entries_that_the_reviewer_may_not_decide(quarter, review, tmp_path):
     others = quarter.token(quarter.ada, "of another tenant", 9)
     assert review(f"--keep {others['id']}", 2) == transcribed()
-    assert review(f"--take-away token:{others['id']}", 4) == transcribed()
-    assert review("--take-away jwt:sam", 4) == transcribed()
-    assert review("--keep jwt:sam --take-away jwt:sam", 2) == transcribed()
+    assert review(f"--revoke token:{others['id']}", 4) == transcribed()
+    assert review("--revoke jwt:sam", 4) == transcribed()
+    assert review("--keep jwt:sam --revoke jwt:sam", 2) == transcribed()
     (tmp_path / "form").write_text("# a remark\nperhaps jwt:sam\n")
     assert "line 2" in review(f"--answers {tmp_path / 'form'}", 2)
     with pytest.raises(Refused, match="403"):

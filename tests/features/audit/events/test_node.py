@@ -43,8 +43,8 @@ def test_settings_tokens_reads_and_a_restore_are_in_the_log(tmp_path: Path):
         changed = records(process, "changeNodeSettings", len(first) + 1)[len(first) :]
         assert [each["about"] for each in changed] == ["worker.language.allow_http=default"]
         assert records(process, "listAudit")[1]["count"] >= 3, "told at the stop"
-        assert run_cli("backup", str(backup), node=process).returncode == 0
-    assert run_cli("restore", str(backup), "--data-dir", str(tmp_path / "new")).returncode == 0
+        assert run_cli("cluster", "backup", str(backup), node=process).returncode == 0
+    assert run_cli("cluster", "restore", str(backup), "--data-dir", str(tmp_path / "new")).returncode == 0
     with embedded_node(tmp_path / "new") as process:
         (restored,) = records(process, "restoreCluster")
         assert restored["target"] == f"{cluster_of(data)} after record {restored['number'] - 1}"
@@ -67,7 +67,9 @@ def test_each_node_records_its_settings_and_a_recovered_cluster_its_origin(tmp_p
             lambda: cluster.members()["v1"]["vote"] in ("learner", "voter"), what="another node with the log"
         )
     before = cluster_of(first.data_dir)
-    assert run_cli("recover", "--single", "--yes", "--data-dir", str(first.data_dir)).returncode == 0
+    assert (
+        run_cli("cluster", "recover", "--single", "--yes", "--data-dir", str(first.data_dir)).returncode == 0
+    )
     with embedded_node(first.data_dir) as process:
         (recovered,) = records(process, "recoverCluster")
         assert recovered["target"] == f"{before} after record {recovered['number'] - 1}"

@@ -42,7 +42,7 @@ def code_of(call, *arguments, **more):
 
 def test_the_commands_create_show_and_delete_a_stream_and_report_problems(served, papers):
     def stream(*arguments):
-        done = run_cli("audit", "stream", *arguments, node=served)
+        done = run_cli("audit", "streams", *arguments, node=served)
         assert done.returncode == 0, done.stderr
         return done.stdout + done.stderr
 
@@ -54,10 +54,10 @@ def test_the_commands_create_show_and_delete_a_stream_and_report_problems(served
         client.set_secret("AUDIT_C", papers.client)
         secrets = ("--header-secret", "AUDIT_T", "--header", "X-Key", "--certificate-secret", "AUDIT_C")
         to = f"https://127.0.0.1:{receiver.port}/in"
-        stream("put", "lake", "--to", to, "--ca", str(papers.folder / "ca.crt"), "--since", "1h", *secrets)
+        stream("set", "lake", "--to", to, "--ca", str(papers.folder / "ca.crt"), "--since", "1h", *secrets)
         found = eventually(lambda: client.audit.streams.get("lake")["refused"], what="a refusal")
         assert receiver.requests[0][2]["X-Key"] == "Splunk s3cret"
-        said = stream("put", "siem", "--to", f"syslog+tls://127.0.0.1:{free_port()}")
+        said = stream("set", "siem", "--to", f"syslog+tls://127.0.0.1:{free_port()}")
         # The command points to `show` if the first attempt has not ended yet.
         assert "connection refused" in said or "thaiyyal-node audit streams show siem" in said
         listed = stream("list")

@@ -86,8 +86,8 @@ def refusal(call: Any, *arguments: Any, **options: Any) -> ApiError:
 
 def test_the_commands_add_a_breakpoint_list_its_paused_steps_and_continue_them(shop: Shop) -> None:
     shop.order("order")
-    terms = ("--when", "input.total > 1000", "--for", "2h", "--most", "3")
-    added = shop.cli("breakpoints", "add", "order", "charge", *terms).stdout
+    terms = ("--when", "input.total > 1000", "--for", "2h", "--max-paused", "3")
+    added = shop.cli("debug", "breakpoints", "create", "order", "charge", *terms).stdout
     [point] = shop.client.breakpoints.list(workflow_id="order")
     assert added == transcribed(point.id, "order", "charge", "input.total > 1000", 3)
     lasts = datetime.fromisoformat(point.expires_at) - datetime.fromisoformat(point.created_at)
@@ -100,26 +100,32 @@ def test_the_commands_add_a_breakpoint_list_its_paused_steps_and_continue_them(s
     why = shop.cli("why", id).stdout
     assert re.search(rf"^charge\b.*{TIMES}", why, re.M), why
     assert f"thaiyyal-node debug inspect {id}" in why
-    assert re.search(rf"charge .* {point.id}", shop.cli("get", id).stdout)
-    assert re.search(rf"\b1\b.*\b3\n +{id}  charge  ", shop.cli("breakpoints", "show", point.id).stdout)
+    assert re.search(rf"charge .* {point.id}", shop.cli("executions", "show", id).stdout)
+    assert re.search(
+        rf"\b1\b.*\b3\n +{id}  charge  ", shop.cli("debug", "breakpoints", "show", point.id).stdout
+    )
 
-    shop.cli("breakpoints", "continue", id[-10:], "--input", '{"total": 999}', "--reason", "a typo")
+    shop.cli("debug", "breakpoints", "continue", id[-10:], "--input", '{"total": 999}', "--reason", "a typo")
     assert shop.sent("order", id) == [{"total": 5}, {"total": 999}]
-    history = shop.cli("history", id).stdout
+    history = shop.cli("executions", "history", id).stdout
     assert re.search(rf"step_waiting  charge  .*{point.id}.*\d\d:\d\d", history), history
     [continued] = re.findall(r"step_continued  charge  (.*)", history)
     assert mask_user(continued) == transcribed("<user>", "a typo")
 
     last = shop.held(point, total=2000)
-    assert shop.cli("breakpoints", "remove", point.id).stderr == transcribed(1)
+    assert shop.cli("debug", "breakpoints", "delete", point.id).stderr == transcribed(1)
     assert shop.sent("order", last)[-1] == {"total": 2000}
     assert refusal(shop.client.breakpoints.get, point.id).code == "not_found"
 
 
 def test_an_unknown_step_and_an_invalid_condition_are_rejected_with_their_location(shop: Shop) -> None:
     shop.order("refused")
-    assert shop.cli("breakpoints", "add", "refused", "chrage", status=4).stderr == transcribed("charge")
-    said = shop.cli("breakpoints", "add", "refused", "charge", "--when", "1 < node.prise", status=4).stderr
+    assert shop.cli("debug", "breakpoints", "create", "refused", "chrage", status=4).stderr == transcribed(
+        "charge"
+    )
+    said = shop.cli(
+        "debug", "breakpoints", "create", "refused", "charge", "--when", "1 < node.prise", status=4
+    ).stderr
     *_, condition, caret = said.splitlines()
     assert said == transcribed("price")
     assert condition[caret.index("^") :].endswith("prise")
@@ -131,7 +137,7 @@ def test_a_failing_condition_pauses_nothing_and_its_error_is_listed_as_plain_tex
     point = shop.client.breakpoints.add("problem", "charge", when='1 / input.total > 0 && "\x1b[2J" != ""')
     assert shop.sent("problem", shop.client.start(workflow_id="problem", inputs={"total": 0}).id)
     problem = eventually(lambda: shop.client.breakpoints.get(point.id).problem, what="a problem")
-    listed = shop.cli("breakpoints", "list", "--workflow", "problem").stdout
+    listed = shop.cli("debug", "breakpoints", "list", "--workflow", "problem").stdout
     assert (problem[:40] in listed, "\x1b" in listed) == (True, False), listed
 
 

@@ -166,8 +166,10 @@ def test_a_large_draft_is_encrypted_on_disk_and_survives_a_crash(served: NodePro
     stored = b"".join(file.read_bytes() for file in served.data_dir.rglob("*") if file.is_file())
     assert zlib.compress(json.dumps(drawn).encode())[1000:1040] not in stored
     served.start()
-    listed = run_cli("drafts", "list", node=served).stdout.splitlines()
+    listed = run_cli("workflows", "drafts", "list", node=served).stdout.splitlines()
     assert [line.split("\t")[1] for line in listed if line.startswith("big\t")] == [transcribed()]
-    assert json.loads(run_cli("drafts", "show", "big", node=served).stdout) == drawn
-    assert json.loads(run_cli("drafts", "discard", "big", "--json", node=served).stdout) == {"deleted": "big"}
+    assert json.loads(run_cli("workflows", "drafts", "show", "big", node=served).stdout) == drawn
+    assert json.loads(run_cli("workflows", "drafts", "delete", "big", "--json", node=served).stdout) == {
+        "deleted": "big"
+    }
     assert served.request("GET", "/v1/drafts")["drafts"] == []

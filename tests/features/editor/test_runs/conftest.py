@@ -50,7 +50,7 @@ def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EditorClient]:
         "--load",
         "tests.features.editor.test_runs.own",
     )
-    key = {"THAIYYAL_MASTER_KEY": run_cli("encryption", "new-key").stdout.strip()}
+    key = {"THAIYYAL_MASTER_KEY": run_cli("cluster", "encryption", "create-key").stdout.strip()}
     with embedded_node(tmp_path_factory.mktemp("trials") / "node", *options, env=key) as process:
         yield EditorClient(process)
 

@@ -403,10 +403,12 @@ def test_the_client_and_the_cli_start_test_runs(bench: EditorClient, sink: Ledge
         assert client.trials.run(flow, "half").results == {"half": 4}
     file = tmp_path / "flow.json"
     file.write_text(json.dumps(flow))
-    done = run_cli("try", str(file), "half", node=bench.node)
+    done = run_cli("workflows", "test-step", str(file), "half", node=bench.node)
     assert (done.returncode, done.stdout.strip()) == (0, "4")
-    refused = run_cli("try", str(file), "pay", "--up-to", node=bench.node)
+    refused = run_cli("workflows", "test-step", str(file), "pay", "--up-to", node=bench.node)
     assert (refused.returncode, sink.attempts) == (4, [])
     assert "--send pay" in refused.stderr
-    sent = run_cli("try", str(file), "pay", "--up-to", "--send", "pay", "--json", node=bench.node)
+    sent = run_cli(
+        "workflows", "test-step", str(file), "pay", "--up-to", "--send", "pay", "--json", node=bench.node
+    )
     assert (list(json.loads(sent.stdout)["results"]), len(sink.attempts)) == (["half", "pay"], 1)

@@ -51,11 +51,11 @@ def test_a_repeated_command_does_not_approve_the_next_item(tenant: Tenant) -> No
     with tenant.client() as client:
         id = client.start(refunds()).id
         reason_at(tenant, id, 0)
-        without_path = ("signal", id, "approval:boss", "--payload", YES)
+        without_path = ("executions", "signal", id, "approval:boss", "--payload", YES)
         assert tenant.cli(*without_path).returncode == 0
         suggested = shlex.split(reason_at(tenant, id, 1)["to_change"])[1:]
         assert tenant.cli(*without_path).returncode != 0
-        assert tenant.cli("decisions", "agree", f"{id}/boss").returncode != 0
+        assert tenant.cli("approvals", "approve", f"{id}/boss").returncode != 0
         assert tenant.cli(*suggested).returncode == 0
         reason_at(tenant, id, 2)
         assert tenant.cli(*suggested).returncode != 0
@@ -147,5 +147,5 @@ def test_the_cli_sends_signals_to_a_node_without_require_path(
     with tenant.client() as client:
         id = client.start({"language": 2, "nodes": [node("boss", "approval")], "edges": []}).id
         monkeypatch.setattr(ClusterConnection, "call", as_before)
-        assert tenant.cli("signal", id, "approval:boss", "--payload", YES).returncode == 0
+        assert tenant.cli("executions", "signal", id, "approval:boss", "--payload", YES).returncode == 0
         assert client.get(id, wait_s=20).status == "completed"

@@ -217,7 +217,9 @@ def test_the_commands_accept_a_key(tenant: Tenant) -> None:
         client.register_workflow(
             {"language": 2, "nodes": [{"id": "a", **PAID}], "edges": []}, workflow_id="order"
         )
-        done = tenant.cli("signal", f"order/{KEY}", "paid", "--payload", "7", "--start", "-i", "n=1")
+        done = tenant.cli(
+            "executions", "signal", f"order/{KEY}", "paid", "--payload", "7", "--start", "-i", "n=1"
+        )
         assert done.returncode == 0, done.stderr
         id = done.stdout.split()[0]
         assert client.wait(f"order/{KEY}").final_output["payload"] == 7

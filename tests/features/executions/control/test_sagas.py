@@ -106,7 +106,7 @@ def test_a_blocked_cleanup_continues_after_the_command_that_why_gives(node, clie
     assert [(each["step"], each["retry_key"]) for each in why["writes"]] == [("pay", None)]
     assert "cleanup_blocked" in blockers(client)
     eventually(lambda: has_metric(node, 'thaiyyal_cleanups_waiting{reason="blocked"} 1'), what="the metric")
-    assert node.cli("why", id).returncode == node.cli("get", id).returncode == 0
+    assert node.cli("why", id).returncode == node.cli("executions", "show", id).returncode == 0
     yes, no = why["to_change"].replace("JSON", "7").split(", or ")
     follow_advice(node, yes if took_effect else no)
     assert client.wait(id).cleanup.compensation == "completed"
@@ -163,7 +163,7 @@ def test_a_failed_compensation_is_visible_before_and_after_its_purge(node, clien
     assert client.dead_letters.get(failure.dead_letter).if_purged == transcribed()
     assert "cleanup_failed" in blockers(client)
     eventually(lambda: has_metric(node, 'thaiyyal_cleanups_waiting{reason="failed"} 1'), what="the metric")
-    assert node.cli("why", id).returncode == node.cli("get", id).returncode == 0
+    assert node.cli("why", id).returncode == node.cli("executions", "show", id).returncode == 0
     client.dead_letters.purge(failure.dead_letter)
     cleanup = client.wait(id).cleanup
     assert (cleanup.compensation, cleanup.failures[0].dead_letter) == ("failed", None)
@@ -180,7 +180,9 @@ def test_a_compensated_execution_is_started_again_instead_of_retried(node, clien
     why = client.why(id)
     assert (why["writes"], why["to_change"] in error.detail) == ([], True)
     shop.statuses.clear()
-    again = follow_advice(node, node.cli("retry", id).stderr, "--yes").split()[0]  # It repeats `close`.
+    again = follow_advice(node, node.cli("executions", "retry", id).stderr, "--yes").split()[
+        0
+    ]  # It repeats `close`.
     assert client.wait(again).status == "completed"
     assert client.get(again, inputs=True).inputs == {"n": 1}
     assert shop.calls[-4:] == ["reserve", "pay", "ship", "close"]
@@ -191,7 +193,7 @@ def test_retry_says_that_a_manual_compensation_needs_a_fork(node, client, shop):
     nodes = [*map(shop.post, ("hold", "pay", "undo")), step("f", "fail", code="unpaid")]
     id = client.wait(client.start(workflow(nodes, "hold pay:error undo f")).id).id
     assert [each["code"] for each in client.why(id)["reasons"]] == ["fails_again"]
-    assert f"executions fork {id} hold" in node.cli("retry", id).stderr
+    assert f"executions fork {id} hold" in node.cli("executions", "retry", id).stderr
 
 
 def test_terminate_says_what_it_skipped(node, client, shop):
@@ -238,8 +240,8 @@ def test_waiting_follows_restarts_and_operations_name_the_successor(node, client
     (tmp_path / "w.json").write_text(json.dumps(COUNT_DOWN))
     for command in (
         ["run", str(tmp_path / "w.json"), "-i", "n=2"],
-        ["watch", id],
-        ["get", id, "--wait", "30"],
+        ["executions", "watch", id],
+        ["executions", "show", id, "--wait", "30"],
     ):
         assert "lift-off" in node.cli(*command).stdout
     for call in (
@@ -306,7 +308,7 @@ def test_a_completed_child_is_compensated_after_its_retention_has_ended(shop, tm
         node.start()
         [row] = COMPENSABLE_CHILDREN.of(node.parts.voter.coordinator.state).values()
         assert row.payloads
-        assert node.cli("cancel", id).returncode == 0
+        assert node.cli("executions", "cancel", id).returncode == 0
         with node.client() as after_restart:
             assert after_restart.wait(id).cleanup.compensation == "completed"
         assert shop.sink.of("release")[0].body == {"size": len(big) + 1}

@@ -117,7 +117,7 @@ def test_a_fork_is_reencrypted_with_its_origin_and_leaves_no_plaintext(admin, tm
         client.marks.put("plain", inputs={"all": "health"})
         with pytest.raises(Refused, match=r"409.*reclassify"):
             admin.post(at(origin, "/fork"), at=5, inputs={"all": [who]})
-    assert run_cli("data", "reseal", "plain", node=admin.node).stdout == "3 executions re-encrypted\n"
+    assert run_cli("privacy", "reclassify", "plain", node=admin.node).stdout == "3 executions re-encrypted\n"
     assert found_in_files(admin.node.data_dir, who) == []
     assert admin.ended(done)["final_output"] == origin["final_output"]
     with pytest.raises(Refused, match="409 not_recorded"):

@@ -99,7 +99,7 @@ def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo
     assert echo.logins[-1] == "Bearer right-two"
     assert "token_header" in cli(worker, "types", "http").output
     assert "first" in cli(worker, "list").output
-    cli(worker, "remove", "first")
+    cli(worker, "delete", "first")
     assert "first" not in cli(worker, "list").output
 
 
@@ -253,9 +253,14 @@ def test_a_connection_survives_rewrap_and_restore_and_needs_a_key_only_for_secre
     both = key_file(tmp_path / "key", (tmp_path / "key").read_text())
     with embedded_node(tmp_path / "old", *options, *both) as old:
         assert old.request("POST", "/v1/encryption/rewrap")["rewrapped"] == 1
-        assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "backup"), node=old).returncode == 0
     (tmp_path / "key").write_text((tmp_path / "key").read_text().splitlines()[0])
-    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+    assert (
+        run_cli(
+            "cluster", "restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")
+        ).returncode
+        == 0
+    )
     with embedded_node(tmp_path / "new", *options, *both) as new, new.client() as client:
         eventually(lambda: client.connections.test("shop").ok, what="a test that passes")
         assert echo.logins[-1] == "Bearer long-lived"

@@ -193,7 +193,7 @@ def test_no_password_is_in_any_response_log_history_error_or_file(tmp_path):
         ):
             ask("GET", f"/v1/{path}")
         said["commands"] = [cli(worker, word, "odd").output for word in ("show", "test")]
-        assert run_cli("backup", str(tmp_path / "backup"), node=voter).returncode == 0
+        assert run_cli("cluster", "backup", str(tmp_path / "backup"), node=voter).returncode == 0
         worker.stop()
         voter.stop()
         said["logs"] = voter.log_text() + worker.log_text()

@@ -47,11 +47,13 @@ def test_the_api_client_graphql_and_cli_report_an_eta(tmp_path):
             )
         listed = client.graphql("{ executions(first: 2) { nodes { expectedEnd { earliest latest } } } }").data
         assert [bool(each["expectedEnd"]) for each in listed["executions"]["nodes"]] == [True, False]
-        assert re.search(f"\nexpected_end {CLOCK}\n", run_cli("get", started.id, node=served).stdout)
+        assert re.search(
+            f"\nexpected_end {CLOCK}\n", run_cli("executions", "show", started.id, node=served).stdout
+        )
 
         served.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": [{"per_hour": "100000"}]})
         served.request("PUT", "/v1/cost/budgets/default:day", {"amount": "0.000001", "then": "nothing"})
-        said = run_cli("cost", "budget", "default", node=served).stdout
+        said = run_cli("cost", "budgets", "set", "default", node=served).stdout
         assert re.search(rf"\b1 .*{CLOCK}", said), said
 
         bob = Person(served, "other")
@@ -117,7 +119,7 @@ def test_a_drain_has_an_eta_and_every_node_reports_execution_etas(tmp_path):
                 timeout_s=12,
                 what="a range",
             )
-            assert re.search(CLOCK, run_cli("drain", cluster.ids["w0"], node=leader).stderr)
+            assert re.search(CLOCK, run_cli("cluster", "drain", cluster.ids["w0"], node=leader).stderr)
             assert (
                 Person(leader, "default", "operator").refused("GET", "/v1/cluster/members").startswith("403")
             )

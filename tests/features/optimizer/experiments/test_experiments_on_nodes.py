@@ -125,24 +125,24 @@ def test_auto_mode_starts_a_release_for_a_new_suggestion(served):
 
 @soak
 def test_a_pipeline_applies_its_folder_while_a_suggestion_is_tried(served, tmp_path):
-    def workflows(*words):
-        done = run_cli("workflows", *words, str(tmp_path), node=served)
+    def cli(*words):
+        done = run_cli(*words, str(tmp_path), node=served)
         assert done.returncode == 0, done.stdout + done.stderr
 
     file = tmp_path / "kept.json"
     file.write_bytes(ORDER)
-    workflows("apply")
+    cli("apply")
     with served.client() as client:
         run(client, "kept", USUAL)
         client.optimizing.try_out("kept", [suggested(client, "kept", "do not retry")])
-        workflows("plan", "--check")
-        workflows("apply")
+        cli("plan", "--check")
+        cli("apply")
         assert client.optimizing.suggestions("kept")["trying"] is not None
         file.write_text(json.dumps(json.loads(ORDER) | {"facts": {"mood": "inputs.mood"}}))
-        workflows("apply")
+        cli("apply")
         view, _ = under_load(client, "kept", USUAL[:2])
         assert (view["version"], view["outcomes"][0]["outcome"]) == (3, "stopped")
-        workflows("plan", "--check")
+        cli("plan", "--check")
 
 
 @soak

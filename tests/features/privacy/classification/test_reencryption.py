@@ -89,7 +89,7 @@ def test_reencrypted_values_read_the_same_and_leave_no_plaintext_on_disk(served:
         assert client.marks.reseal("all", dry_run=True).sealed == 3
         assert [viewer("GET", path) for path in paths] == before
         assert get(served, ids[0], "/at/1")["inputs"]["who"] == WHO
-        done = run_cli("data", "reseal", "all", node=served)
+        done = run_cli("privacy", "reclassify", "all", node=served)
         assert (done.returncode, done.stdout) == (0, transcribed(3)), done.stderr
         assert done.stderr.splitlines()[-1] == transcribed()
         assert found_in_files(served.data_dir, WHO) == []
@@ -140,7 +140,7 @@ def test_a_retry_continues_a_while_loop_with_its_value(served: EmbeddedNode, tmp
     failed = run(served, name, person={"who": who})
     with served.client() as client:
         client.marks.put(name, inputs={"person": "health"})
-    assert run_cli("data", "reseal", name, node=served).returncode == 0
+    assert run_cli("privacy", "reclassify", name, node=served).returncode == 0
     assert found_in_files(served.data_dir, who) == []
     served.request("POST", f"/v1/executions/{failed['id']}/retry", {})
     assert get(served, failed["id"])["final_output"]["final_value"] == who
@@ -299,7 +299,7 @@ def test_reencryption_survives_a_killed_leader_that_recovers_from_a_snapshot(tmp
             eventually(lambda: viewer("GET", first)["final_output"] != WHO, what="a seal", every_s=0.005)
             leader.kill()
             assert reencrypting.result().failed == 0
-            assert run_cli("data", "reseal", "all", node=other).returncode == 7
+            assert run_cli("privacy", "reclassify", "all", node=other).returncode == 7
             assert found_in_files(leader.data_dir, WHO)
             leader.start()
             leader.wait_event("coordinator.history_complete")

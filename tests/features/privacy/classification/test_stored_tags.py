@@ -76,7 +76,7 @@ def test_a_class_in_a_stored_version_is_ignored_until_the_tenant_defines_it(
 
 def test_the_data_flow_includes_stored_tags_and_follows_sub_workflows(served: EmbeddedNode) -> None:
     marked = run_cli(
-        "data", "mark", "refund", "--subject", "inputs.email", "--class", "iban=payment", node=served
+        "privacy", "classify", "refund", "--subject", "inputs.email", "--class", "iban=payment", node=served
     )
     assert "input\temail\tpersonal" in marked.stdout, marked.stderr
     assert marked.stderr == transcribed("iban")

@@ -46,7 +46,7 @@ def data(admin, capsys, monkeypatch):
 
     def run(words, status=0):
         with pytest.raises(SystemExit) as ended:
-            main(["data", *shlex.split(words)])
+            main(["privacy", *shlex.split(words)])
         out, err = capsys.readouterr()
         assert ended.value.code == status, err
         return out or err
@@ -98,14 +98,14 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
 def test_executions_under_legal_hold_stay_masked_in_the_history_until_it_is_released(admin, data):
     bob = "xyzzy-bob@example.org"
     admin.register("audited", GREETS)
-    data(f"hold put a --subject {bob} --why court")
-    data("hold put b --workflow audited --why court")
+    data(f"legal-holds set a --subject {bob} --why court")
+    data("legal-holds set b --workflow audited --why court")
     held = [
         admin.run(GREETS, {"email": bob}),
         admin.run("audited", {"email": "a@example.org"}),
         admin.run(flow(step("a", "now")), {}),
     ]
-    data(f"hold put c --execution {held[2]['id'][-12:]} --why court")
+    data(f"legal-holds set c --execution {held[2]['id'][-12:]} --why court")
     check(admin, admin.get("/v1/data/holds?limit=2"), "HoldPage")
     assert [each["name"] for each in admin.get("/v1/data/holds?cursor=b")["items"]] == ["c"]
     other = admin.run(GREETS, {})
@@ -127,7 +127,7 @@ def test_executions_under_legal_hold_stay_masked_in_the_history_until_it_is_rele
         assert mask_numbers(str(timed_out.value)) == transcribed()
         assert client.erasure.withdraw(erasure.id).status == "withdrawn"
     for name in "abc":
-        data(f"hold release {name}")
+        data(f"legal-holds delete {name}")
     eventually(lambda: are_gone(*held), what="retention", every_s=0.3)
 
 
@@ -151,20 +151,20 @@ def test_an_erasure_names_the_execution_that_it_waits_for_and_can_be_expedited(a
 
 
 def test_shortening_retention_reports_the_affected_data_and_a_class_in_use_stays(admin, data):
-    data("class put salary --about pay")
+    data("classes set salary --about pay")
     admin.register("pays", flow(step("a", "now", {"class": "salary"})))
     paid = admin.run("pays", {})
     seen = admin.with_role("viewer").get("/v1/data/classes")
     check(admin, seen, "DataClasses")
     assert [each["may_read"] for each in seen["items"]] == [False] * 4
-    assert data("class delete salary", 4) == transcribed("pays")
-    eventually(lambda: re.search(r"\b1\b", data("class put salary --keep 1s --dry-run")), what="age")
-    assert data("class put salary --keep 1s", 2) == transcribed(1)
-    kept = json.loads(data("class put salary --keep 1s --yes --json"))
+    assert data("classes delete salary", 4) == transcribed("pays")
+    eventually(lambda: re.search(r"\b1\b", data("classes set salary --keep 1s --dry-run")), what="age")
+    assert data("classes set salary --keep 1s", 2) == transcribed(1)
+    kept = json.loads(data("classes set salary --keep 1s --yes --json"))
     assert (kept["about"], kept["may_read"]) == ("pay", True)
     eventually(lambda: "[salary, erased" in str(admin.ended(paid)["final_output"]), what="the sweep")
     admin.send("DELETE", "/v1/workflows/pays")
-    data("class delete salary")
+    data("classes delete salary")
 
 
 def test_a_change_request_does_not_contain_the_name_of_the_data_subject(admin):

@@ -162,11 +162,11 @@ def values_of(data: Any, id: str) -> dict[tuple[str, str], Any]:
 
 
 def test_find_reports_the_classified_data_of_a_subject(command: Command, ids: dict[str, str]) -> None:
-    assert command("data", "find", " Ann@Example.org")[1] == transcribed(
+    assert command("privacy", "find", " Ann@Example.org")[1] == transcribed(
         3, "refund", "claim", "letters", "payment", "personal"
     )
-    assert command("data", "find", "nobody")[1] == transcribed()
-    assert command("data", "find", " ")[2] == transcribed()
+    assert command("privacy", "find", "nobody")[1] == transcribed()
+    assert command("privacy", "find", " ")[2] == transcribed()
 
 
 def test_pages_of_any_size_give_the_same(client: SyncClient, ids: dict[str, str]) -> None:
@@ -181,18 +181,18 @@ def test_pages_of_any_size_give_the_same(client: SyncClient, ids: dict[str, str]
 
 
 def test_a_search_reports_only_unclassified_locations(command: Command, ids: dict[str, str]) -> None:
-    assert command("data", "find", ANN, "--search")[1] == transcribed(
+    assert command("privacy", "find", ANN, "--search")[1] == transcribed(
         "last", "notes", '"text"', '"note"', '"for"'
     )
 
 
 def test_a_check_reports_what_to_classify_and_shows_no_value(command: Command, ids: dict[str, str]) -> None:
-    status, out, _ = command("data", "check")
+    status, out, _ = command("privacy", "scan")
     assert status == 1
     assert out == transcribed("IBAN", "notes", '"text"', '"class": "payment"', "last")
-    assert [each for each in (ANN, IBAN, "refund") if each in command("data", "check", "--json")[1]] == []
-    assert command("data", "check", "refund")[:2] == (0, "")
-    assert command("data", "check", "refnud")[2] == transcribed()
+    assert [each for each in (ANN, IBAN, "refund") if each in command("privacy", "scan", "--json")[1]] == []
+    assert command("privacy", "scan", "refund")[:2] == (0, "")
+    assert command("privacy", "scan", "refnud")[2] == transcribed()
 
 
 def test_an_export_fits_its_schema_and_has_all_that_find_counts(
@@ -223,7 +223,7 @@ def test_an_export_includes_only_the_subjects_own_items_of_a_batch(
     command: Command, ids: dict[str, str], tmp_path: Path
 ) -> None:
     out = tmp_path / "a.zip"
-    assert "--shared" in command("data", "export", ANN, "--out", out)[2]
+    assert "--shared" in command("privacy", "export", ANN, "--output", out)[2]
     data, files = unpacked(out)
     assert values_of(data, ids["letters"]) == {
         ("result", "each"): "sent to Ann Ash",
@@ -232,8 +232,8 @@ def test_an_export_includes_only_the_subjects_own_items_of_a_batch(
     assert {"place": "input", "name": "people", "count": 1} in data["entries"][2]["left_out"]
     assert b"bob" not in b"".join([each for each in files.values() if each != SCAN]).lower()
 
-    assert command("data", "export", ANN, "--out", out)[2] == transcribed()
-    command("data", "export", ANN, "--out", out, "--force", "--shared", "--workflow", "letters")
+    assert command("privacy", "export", ANN, "--output", out)[2] == transcribed()
+    command("privacy", "export", ANN, "--output", out, "--force", "--shared", "--workflow", "letters")
     data, files = unpacked(out)
     assert len(data["entries"]) == 1
     assert values_of(data, ids["letters"])["input", "people"] == PEOPLE
@@ -282,7 +282,7 @@ def test_pending_change_requests_are_found_and_exported(
         for workflow, inputs in calls.items():
             with pytest.raises(ApprovalRequired) as held:
                 other.start(workflow_id=workflow, inputs=inputs)
-    assert command("data", "find", gil)[1].startswith("2 change requests; since 20")
+    assert command("privacy", "find", gil)[1].startswith("2 change requests; since 20")
     client.people.export(gil, tmp_path / "a.zip")
     data, files = unpacked(tmp_path / "a.zip")
     own, batch = data["entries"]
@@ -298,13 +298,13 @@ def test_reads_report_who_accessed_the_data_and_why(
     command: Command, client: SyncClient, ids: dict[str, str], tmp_path: Path
 ) -> None:
     before = client.people.reads(ANN)["reads"]
-    command("data", "find", ANN, "--search")
-    assert f'email "{ANN}"' in command("get", ids["refund"], "--why", "Rückruf 7")[1]
+    command("privacy", "find", ANN, "--search")
+    assert f'email "{ANN}"' in command("executions", "show", ids["refund"], "--why", "Rückruf 7")[1]
     [read] = [each for each in client.people.reads(ANN)["reads"] if each not in before]
     assert (read["id"], read["classes"], read["why"]) == (ids["refund"], ["payment", "personal"], "Rückruf 7")
     assert read["who"] == client.access.whoami()["subject"]
-    command("data", "export", ANN, "--out", tmp_path / "a.zip", "--why", "case 9")
-    lines = [line.split("\t") for line in command("data", "reads", ANN)[1].splitlines()]
+    command("privacy", "export", ANN, "--output", tmp_path / "a.zip", "--why", "case 9")
+    lines = [line.split("\t") for line in command("privacy", "reads", ANN)[1].splitlines()]
     assert {line[2] for line in lines if line[5] == "case 9"} >= set(ids.values())
 
 
@@ -432,7 +432,7 @@ def test_an_export_over_the_size_limit_fails_and_leaves_no_file(
     command: Command, client: SyncClient, tmp_path: Path
 ) -> None:
     client.run(workflow_id="big", inputs={"email": "big@example.org", "text": "x" * 1_000_001})
-    status, _, said = command("data", "export", "big@example.org", "--out", tmp_path / "a.zip")
+    status, _, said = command("privacy", "export", "big@example.org", "--output", tmp_path / "a.zip")
     assert status != 0
     assert "export_bytes_max" in said
     assert list(tmp_path.iterdir()) == []
@@ -451,13 +451,13 @@ def test_an_export_with_a_reason_includes_stored_values_hosts_and_retention_time
         client.start(
             {"language": 2, "edges": [], "nodes": [lab], **OF_EMAIL}, inputs={"email": cy}, wait_s=30
         )
-    found = command("data", "find", cy)[1]
+    found = command("privacy", "find", cy)[1]
     assert found == transcribed("127.0.0.1")
-    assert command("kv", "get", "chart")[2] == transcribed("--why")
-    assert command("kv", "get", "chart", "--why", "call") == (0, '"flu"\n', "")
+    assert command("kv", "show", "chart")[2] == transcribed("--why")
+    assert command("kv", "show", "chart", "--why", "call") == (0, '"flu"\n', "")
     assert [(each["id"], each["why"]) for each in client.people.reads(cy)["reads"]] == [("chart", "call")]
-    assert command("data", "export", cy, "--out", out)[2] == transcribed("health")
-    command("data", "export", cy, "--out", out, "--why", "case 12")
+    assert command("privacy", "export", cy, "--output", out)[2] == transcribed("health")
+    command("privacy", "export", cy, "--output", out, "--why", "case 12")
     data, files = unpacked(out)
     assert data["totals"] == client.people.find(cy)["totals"]
     assert values_of(data, "chart") == {("kept", "chart"): "flu"}

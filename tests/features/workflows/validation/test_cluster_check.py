@@ -59,7 +59,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, url: str) -> Iterator[Clus
     lost = {"base_url": url, "headers": {"X-Key": "{{ secrets.LOST }}"}}
     (folder / "clients.json").write_text(json.dumps({"shop": shop, "lost": lost}))
     key = folder / "key"
-    key.write_text(run_cli("encryption", "new-key").stdout)
+    key.write_text(run_cli("cluster", "encryption", "create-key").stdout)
     key.chmod(0o600)
     path = os.pathsep.join([str(folder), os.environ.get("PYTHONPATH", "")])
     nodes = Cluster(folder, options=("--slots", "1"), env={"PYTHONPATH": path})

@@ -163,6 +163,6 @@ async def test_invalid_options_are_rejected(command: Command) -> None:
         (("--exec", "true", "--", "--load", "x"), transcribed("--exec")),
         (("--grow-after", "soon"), transcribed("soon")),
     ):
-        result = await command("autoscale", *arguments)
+        result = await command("cluster", "autoscale", *arguments)
         assert result.status == 2
         assert result.err == text

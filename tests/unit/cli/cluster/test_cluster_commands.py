@@ -80,7 +80,7 @@ async def test_members_show_vote_status_load_lag_rtt_and_why_one_is_not_up(
     override_member(leader, "n3", lag_entries=0, status="deaf", detail="no answer on its task link for 4 s")
     override_member(leader, "n2", draining=True, lag_entries=3, rtt_ms=0.412)
     override_member(leader, "w4aa", queues=["gpu"], labels={"zone": "b"})
-    status, out, err = await command("members", "--node", leader.address)
+    status, out, err = await command("cluster", "members", "--node", leader.address)
     assert status == 0
     lines = [line.split("\t") for line in out.splitlines()]
     assert [line[0] for line in lines] == ["n1*", "n2", "n3", "w4aa"]
@@ -91,7 +91,7 @@ async def test_members_show_vote_status_load_lag_rtt_and_why_one_is_not_up(
     assert lines[3][8:10] == ["gpu", "zone=b"]
     assert lines[2][10] == "no answer on its task link for 4 s"
     assert err == transcribed()
-    _, out, _ = await command("members", "--json", "--node", leader.address)
+    _, out, _ = await command("cluster", "members", "--json", "--node", leader.address)
     assert json.loads(out)[3]["labels"] == {"zone": "b"}
 
 
@@ -204,7 +204,8 @@ async def test_status_waits_for_the_view_of_a_node_without_a_leader(served: Serv
 
 async def test_token_create_prints_the_join_command(tenant: Tenant, leader: Served, command: Command) -> None:
     status, out, err = await command(
-        "token",
+        "cluster",
+        "tokens",
         "create",
         "--role",
         "worker",
@@ -232,10 +233,10 @@ async def test_token_create_prints_the_join_command(tenant: Tenant, leader: Serv
 
 
 async def test_token_create_has_quiet_and_json_output(leader: Served, command: Command) -> None:
-    _, out, err = await command("token", "create", "-q", "--node", leader.address)
+    _, out, err = await command("cluster", "tokens", "create", "-q", "--node", leader.address)
     assert re.fullmatch(r"text-\w+\n", out)
     assert err == ""
-    _, out, _ = await command("token", "create", "--json", "--node", leader.address)
+    _, out, _ = await command("cluster", "tokens", "create", "--json", "--node", leader.address)
     assert re.fullmatch(r"text-\w+", json.loads(out)["text"])
 
 
@@ -262,23 +263,25 @@ async def test_dead_members_are_not_named_for_joining(members: tuple[Member, ...
 async def test_tokens_are_listed_without_their_text_and_revoked(
     tenant: Tenant, leader: Served, command: Command
 ) -> None:
-    _, _, err = await command("token", "list", "--node", leader.address)
+    _, _, err = await command("cluster", "tokens", "list", "--node", leader.address)
     assert "thaiyyal-node cluster tokens create" in err
-    await command("token", "create", "--note", "rack 4", "--node", leader.address)
+    await command("cluster", "tokens", "create", "--note", "rack 4", "--node", leader.address)
     [made] = tenant.node.call(leader.admin.tokens)
     token_id = made.id
-    _, out, _ = await command("token", "list", "--node", leader.address)
+    _, out, _ = await command("cluster", "tokens", "list", "--node", leader.address)
     assert out.split("\t")[:3] == [token_id, "any", "1"]
     assert "text-" not in out
-    _, out, _ = await command("token", "list", "--json", "--node", leader.address)
+    _, out, _ = await command("cluster", "tokens", "list", "--json", "--node", leader.address)
     assert json.loads(out)[0]["note"] == "rack 4"
     for gone in ({"uses_left": 0}, {"expires_at": 0.0}):
         leader.admin.tokens = AsyncMock(return_value=[structs.replace(made, **gone)])
-        _, out, err = await command("token", "list", "--node", leader.address)
+        _, out, err = await command("cluster", "tokens", "list", "--node", leader.address)
         assert (out, err) == ("", transcribed())
-    status, out, _ = await command("token", "revoke", token_id, "--json", "--node", leader.address)
+    status, out, _ = await command(
+        "cluster", "tokens", "delete", token_id, "--json", "--node", leader.address
+    )
     assert (status, json.loads(out)) == (0, {"deleted": token_id})
-    status, _, err = await command("token", "revoke", token_id, "--node", leader.address)
+    status, _, err = await command("cluster", "tokens", "delete", token_id, "--node", leader.address)
     assert (status, "not_found" in err) == (4, True)
 
 
@@ -286,28 +289,34 @@ async def test_tokens_are_listed_without_their_text_and_revoked(
 
 
 async def test_a_worker_is_paused_and_resumed(leader: Served, command: Command) -> None:
-    status, out, _ = await command("workers", "pause", "n2", "--by", "ann", "--node", leader.address)
+    status, out, _ = await command(
+        "cluster", "workers", "pause", "n2", "--by", "ann", "--node", leader.address
+    )
     assert (status, out.split()) == (0, ["n2", "paused"])
     async with Client(leader.address) as client:
         [member] = [member for member in await client.cluster.members() if member.id == "n2"]
     assert (member.paused, member.paused_by, member.raw["claimed_by"]) == (True, "anonymous", "ann")
-    status, out, _ = await command("workers", "resume", "n2", "--node", leader.address)
+    status, out, _ = await command("cluster", "workers", "resume", "n2", "--node", leader.address)
     assert (status, out.split()) == (0, ["n2", "up"])
 
 
 async def test_a_drain_can_be_awaited_and_undone(rig: Rig, leader: Served, command: Command) -> None:
     rig.tasks.counts["w4aa"] = 1
-    status, _, err = await command("drain", "w4aa", "--node", leader.address)
+    status, _, err = await command("cluster", "drain", "w4aa", "--node", leader.address)
     node = leader.address.removeprefix("http://")
     assert status == 0
     assert err == transcribed(f"THAIYYAL_NODE={node} thaiyyal-node cluster drain w4aa --off\n")
-    assert (await command("drain", "w4aa.test:7411", "--off", "--node", leader.address)).status == 0
+    assert (
+        await command("cluster", "drain", "w4aa.test:7411", "--off", "--node", leader.address)
+    ).status == 0
     assert not members_of(leader)["w4aa"].draining
-    status, _, err = await command("drain", "w4aa", "--wait", "--timeout", "0.01", "--node", leader.address)
+    status, _, err = await command(
+        "cluster", "drain", "w4aa", "--wait", "--timeout", "0.01", "--node", leader.address
+    )
     assert status == 1
     assert err == transcribed("w4aa", "0.01")
     rig.tasks.counts["w4aa"] = 0
-    status, _, err = await command("drain", "w4aa", "--wait", "--node", leader.address)
+    status, _, err = await command("cluster", "drain", "w4aa", "--wait", "--node", leader.address)
     assert (status, err.splitlines()[-1]) == (
         0,
         transcribed("thaiyyal-node cluster leave --node w4aa.test:7410"),
@@ -319,7 +328,7 @@ async def test_a_drain_can_be_awaited_and_undone(rig: Rig, leader: Served, comma
 async def test_giving_up_a_vote_needs_confirmation_if_no_node_can_take_it(
     leader: Served, rig: Rig, command: Command
 ) -> None:
-    drain = ("drain", "n2", "--wait", "--node", leader.address)
+    drain = ("cluster", "drain", "n2", "--wait", "--node", leader.address)
     assert ((await command(*drain)).status, rig.voters()) == (0, ["n1", "n2", "n3"])
     status, _, err = await command(*drain, "--give-up-vote")
     assert (status, err) == (2, transcribed("n2", "--yes"))
@@ -328,34 +337,36 @@ async def test_giving_up_a_vote_needs_confirmation_if_no_node_can_take_it(
 
 async def test_leave_needs_exactly_one_node_address(tenant: Tenant, rig: Rig, command: Command) -> None:
     async with serve_member(tenant, rig, "n2") as second:
-        status, _, err = await command("leave", "--node", f"{second.address},{DEAD}", "--yes")
+        status, _, err = await command("cluster", "leave", "--node", f"{second.address},{DEAD}", "--yes")
         assert (status, err) == (2, transcribed())
-        status, _, err = await command("leave", "--yes", "--node", second.address)
+        status, _, err = await command("cluster", "leave", "--yes", "--node", second.address)
     assert (status, err) == (0, transcribed("n2"))
     assert await until(lambda: [name for name, node in rig.nodes.items() if node.left]) == ["n2"]
 
 
 async def test_the_last_node_does_not_leave(served: Served, command: Command) -> None:
-    status, _, err = await command("leave", "--yes", "--node", served.address)
+    status, _, err = await command("cluster", "leave", "--yes", "--node", served.address)
     assert (status, err.replace(served.tenant.node.parts.links.node_id, "NODE")) == (4, transcribed())
     assert "leave" not in served.admin.calls
 
 
 async def test_leadership_is_handed_over(leader: Served, command: Command) -> None:
-    _, out, _ = await command("transfer-leadership", "n3", "--node", leader.address)
+    _, out, _ = await command("cluster", "transfer-leadership", "n3", "--node", leader.address)
     assert out == transcribed("n3")
     await settled(leader)
-    _, out, _ = await command("transfer-leadership", "--node", leader.address)
+    _, out, _ = await command("cluster", "transfer-leadership", "--node", leader.address)
     [name] = [each.id for each in members_of(leader).values() if each.vote == "leader"]
     assert (name != "n3", name in out) == (True, True)
-    status, _, err = await command("transfer-leadership", "w4", "--node", leader.address)
+    status, _, err = await command("cluster", "transfer-leadership", "w4", "--node", leader.address)
     assert (status, err) == (4, transcribed("w4aa", "(conflict)"))
 
 
 async def test_leadership_stays_if_the_named_partition_does_not_exist(
     leader: Served, command: Command
 ) -> None:
-    status, _, err = await command("transfer-leadership", "--partition", "eu", "--node", leader.address)
+    status, _, err = await command(
+        "cluster", "transfer-leadership", "--partition", "eu", "--node", leader.address
+    )
     assert (status, "there is no partition 'eu'" in err) == (4, True)
     assert members_of(leader)["n1"].vote == "leader"
 
@@ -364,16 +375,16 @@ async def test_remove_requires_confirmation(
     leader: Served, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("os.isatty", lambda descriptor: False)
-    status, _, err = await command("remove", "w4", "--node", leader.address)
+    status, _, err = await command("cluster", "remove", "w4", "--node", leader.address)
     assert (status, "--yes" in " ".join(err.split())) == (2, True)
     monkeypatch.setattr("os.isatty", lambda descriptor: True)
     monkeypatch.setattr(sys, "stdin", StringIO("n\n"))
-    status, _, err = await command("remove", "w4", "--node", leader.address)
+    status, _, err = await command("cluster", "remove", "w4", "--node", leader.address)
     assert (status, err) == (1, transcribed("w4aa", "w4aa.test:7411"))
-    status, _, err = await command("remove", "w4", "--yes", "--node", leader.address)
+    status, _, err = await command("cluster", "remove", "w4", "--yes", "--node", leader.address)
     assert (status, err) == (4, transcribed("w4aa"))
     monkeypatch.setattr(sys, "stdin", StringIO("y\n"))
-    assert (await command("remove", "w4", "--force", "--node", leader.address)).status == 0
+    assert (await command("cluster", "remove", "w4", "--force", "--node", leader.address)).status == 0
     assert "w4aa" not in members_of(leader)
 
 
@@ -384,7 +395,7 @@ async def test_top_once_prints_one_screen(rig: Rig, leader: Served, command: Com
     report_load(leader)
     rig.tasks.counts = dict.fromkeys(members_of(leader), 1)
     override_view(leader, executions_live=5, tasks_running=4, tasks_queued=2, commit_index=120)
-    status, out, _ = await command("top", "--once", "--node", leader.address)
+    status, out, _ = await command("cluster", "top", "--once", "--node", leader.address)
     assert status == 0
     assert "n1.test:7411" in out.splitlines()[0]
     assert out.splitlines()[2] == transcribed("5", "4", "2", "120")
@@ -407,7 +418,7 @@ async def test_top_shows_rates_and_stuck_executions(cluster: Cluster, members: t
 
 
 async def test_several_addresses_are_tried_in_turn(leader: Served, command: Command) -> None:
-    status, out, _ = await command("members", "--node", f"{DEAD},{leader.address}")
+    status, out, _ = await command("cluster", "members", "--node", f"{DEAD},{leader.address}")
     assert (status, "n1*" in out) == (0, True)
 
 
@@ -422,24 +433,28 @@ def test_the_time_that_is_left_is_rounded_to_one_unit() -> None:
 
 
 async def test_revoke_requires_confirmation(leader: Served, command: Command) -> None:
-    status, _, err = await command("revoke", "w4", "--node", leader.address)
+    status, _, err = await command("cluster", "revoke", "w4", "--node", leader.address)
     assert (status, "--yes" in err) == (2, True)
-    status, _, err = await command("revoke", "w4", "--yes", "--node", leader.address)
+    status, _, err = await command("cluster", "revoke", "w4", "--yes", "--node", leader.address)
     assert (status, "revoke" in leader.admin.calls, "w4aa" in members_of(leader)) == (0, True, False)
     assert err == transcribed("w4aa")
 
 
 async def test_a_blocked_ca_rotation_names_the_node_and_continues(leader: Served, command: Command) -> None:
     leader.admin.replace_trust = replace_trust = AsyncMock(return_value="")
-    assert (await command("cert", "rotate-gossip-keys", "--node", leader.address)).status == 0
+    assert (
+        await command("cluster", "certificates", "rotate-gossip-keys", "--node", leader.address)
+    ).status == 0
     replace_trust.return_value = "n3 (away) lacks the new CA"
     override_view(leader, trust=replace_trust.return_value)
-    status, _, err = await command("cert", "rotate-ca", "--timeout", "0.1", "--node", leader.address)
+    status, _, err = await command(
+        "cluster", "certificates", "rotate-ca", "--timeout", "0.1", "--node", leader.address
+    )
     assert (status, replace_trust.return_value in err, err.splitlines()[-1]) == (1, True, transcribed())
     assert (
         f"THAIYYAL_NODE={leader.address.removeprefix('http://')} thaiyyal-node cluster certificates list"
         in err
     )
     assert replace_trust.await_args_list == [call("gossip_keys", finish=False), call("ca", finish=False)]
-    status, out, err = await command("cert", "list", "--node", leader.address)
+    status, out, err = await command("cluster", "certificates", "list", "--node", leader.address)
     assert (status, out, "n3 (away)" in err) == (0, transcribed(), True)

@@ -108,7 +108,7 @@ async def test_an_error_shows_its_location_and_the_allowed_values(
     command: Command, started: list[NodeSettings], text: str, told: Transcribed
 ) -> None:
     Path("a.toml").write_text(text)
-    for arguments in (("config", "check", "a.toml"), ("start", "--config", "a.toml")):
+    for arguments in (("cluster", "config", "check", "a.toml"), ("start", "--config", "a.toml")):
         result = await command(*arguments)
         assert result.status == 2
         assert result.err == told
@@ -130,7 +130,7 @@ async def test_each_value_is_shown_with_its_origin_and_no_secret_is(
     )
     monkeypatch.setenv("THAIYYAL_CONFIG", "a.toml")
     monkeypatch.setenv("THAIYYAL_LOG_LEVEL", "debug")
-    shown = await command("config", "show", "--json", "--api", ":7")
+    shown = await command("cluster", "config", "show", "--json", "--api", ":7")
     settings = {each["key"]: (each["value"], each["origin"]) for each in json.loads(shown.out)["settings"]}
     file = Path("a.toml").absolute()
     assert settings["token"] == ("(hidden)", f"{file}:2")
@@ -140,7 +140,7 @@ async def test_each_value_is_shown_with_its_origin_and_no_secret_is(
     assert settings["log_level"] == ("debug", "THAIYYAL_LOG_LEVEL")
     assert settings["voters"] == ("3", "default")
     assert settings["advertise"] == (None, "default")
-    plain = await command("config", "show", "--changed")
+    plain = await command("cluster", "config", "show", "--changed")
     assert [line.split()[0] for line in plain.out.splitlines()] == [
         "SETTING",
         "token",
@@ -240,23 +240,3 @@ async def test_invalid_resources_are_rejected(
 ) -> None:
     refused = await command("start", "--resources", given)
     assert (refused.status, refused.err, started) == (2, words, [])
-
-
-@pytest.mark.parametrize("source", ["flag", "variable", "file"])
-@pytest.mark.parametrize("key", ["sandbox_runners_max", "walled_runners_max"])
-async def test_a_renamed_setting_works_under_both_names(
-    command: Command, started: list[NodeSettings], monkeypatch: pytest.MonkeyPatch, source: str, key: str
-) -> None:
-    Path("a.toml").write_text(f"{key} = 7" if source == "file" else "")
-    if source == "variable":
-        monkeypatch.setenv(f"THAIYYAL_{key.upper()}", "7")
-    options = ["--config", "a.toml", *([f"--{key.replace('_', '-')}=7"] if source == "flag" else [])]
-    assert (await command("start", *options)).status == 0
-    assert started[0].worker.walled_runners_max == 7
-    assert f"THAIYYAL_{key.upper()}" not in node_environment(None)
-    for group, shown_key in (
-        (["config"], "walled_runners_max"),
-        (["cluster", "config"], "sandbox_runners_max"),
-    ):
-        shown = json.loads((await command(*group, "show", "--json", "--changed", *options)).out)
-        assert {each["key"]: each["value"] for each in shown["settings"]}[shown_key] == "7"

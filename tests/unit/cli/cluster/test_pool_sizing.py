@@ -302,6 +302,6 @@ async def test_a_node_with_reserved_resources_is_removed_last_and_only_when_drai
     ],
 )
 async def test_invalid_options_are_rejected(command: Command, arguments: str, text: Transcribed) -> None:
-    result = await command("autoscale", *arguments.split())
+    result = await command("cluster", "autoscale", *arguments.split())
     assert result.status == 2
     assert result.err == text

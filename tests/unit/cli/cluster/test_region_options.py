@@ -141,7 +141,7 @@ def test_the_join_command_has_the_role_and_a_region_if_the_cluster_uses_regions(
 async def test_a_witness_requests_a_voter_certificate(command: Command) -> None:
     from cryptography import x509
 
-    status, _, err = await command("cert", "request", "--role", "witness")
+    status, _, err = await command("cluster", "certificates", "request", "--role", "witness")
     assert (status, err, "--region REGION" in err) == (0, transcribed("--role"), True)
     request = x509.load_pem_x509_csr(Path("node.csr").read_bytes())
     assert "voter" in str(request.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)

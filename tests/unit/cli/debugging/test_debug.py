@@ -218,10 +218,10 @@ def test_an_unrecorded_event_gets_a_clear_message(
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        ("fork ID", transcribed("--at")),
-        ("fork ID a --at 3", transcribed("--at")),
-        ("fork ID --at 3 --path 1", transcribed("--path")),
-        ("fork ID a --workflow w.json --version 2", transcribed("--workflow", "--version")),
+        ("executions fork ID", transcribed("--at")),
+        ("executions fork ID a --at 3", transcribed("--at")),
+        ("executions fork ID --at 3 --path 1", transcribed("--path")),
+        ("executions fork ID a --workflow w.json --version 2", transcribed("--workflow", "--version")),
         ("debug ID --at 0", transcribed()),
         ("debug ID --path x", transcribed()),
     ],

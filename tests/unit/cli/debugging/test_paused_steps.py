@@ -57,7 +57,7 @@ def test_an_empty_condition_or_reason_sets_no_breakpoint(arguments: list[str], s
             [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"],
             prog_name="breakpoints",
         )
-    note_command(["breakpoints"], done.output)
+    note_command(["debug"], done.output)
     assert (done.exit_code, done.output) == (2, said)
 
 

@@ -129,7 +129,7 @@ def test_a_mock_result_applies_to_every_iteration_unless_it_names_one() -> None:
         (["0001", "--workflow", "order"], transcribed("--workflow")),
         (["order.json"], transcribed("--with order.json")),
         (["--tag", "blue"], transcribed()),
-        (["--last", "1", "--answer", "risk"], transcribed()),
+        (["--last", "1", "--mock", "risk"], transcribed()),
         (["tests/*.tnx"], transcribed("tests/*.tnx")),
     ],
 )
@@ -141,7 +141,7 @@ def test_invalid_options_are_rejected(arguments: list[str], said: Transcribed) -
         result = CliRunner().invoke(
             command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"], prog_name="replay"
         )
-    note_command(["replay"], result.output)
+    note_command(["debug"], result.output)
     assert (result.exit_code, result.output) == (2, said), result.output
 
 
