@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import io
 import os
 import re
 import sys
@@ -14,7 +15,6 @@ import click
 from cli.command_registry import CommandGroup, commands_by_section, load_command
 from cli.common import exits
 from cli.project.layout import find_project
-from cli.ui.encoding_fallback import install_encoding_fallback
 from cli.ui.hints import ARGUMENTS_KEY, program_name, with_node, with_program_name
 from node.system.interpreter import single_file
 from node.system.startup import import_aiohttp_without_ca_bundle, permanent_objects
@@ -130,7 +130,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:  # The stream was closed at startup.
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - until the process ends
-    install_encoding_fallback()
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() != "utf-8":
+        sys.stdout.reconfigure(errors="replace")
     try:
         status = _run(arguments)
         sys.stdout.flush()

@@ -14,7 +14,6 @@ from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option, to_unix_time
 from cli.ui.output import age_text, note, one_line, print_json, print_table
 from node.language.request_times import duration_s
-from thaiyyal.client import ApiError, Client
 
 
 def _seconds_ago(context: click.Context, parameter: click.Parameter, text: str) -> float:
@@ -62,16 +61,6 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
         else "; without the sandbox, file writes and connections from C libraries are not recorded"
     )
     note(f"access recorded since {when}{unseen}. Test the rules with: thaiyyal-node access rules plan FILE")
-
-
-async def fetch_step_plan(client: Client, text: str, days: float) -> Mapping[str, Any] | None:
-    """Return how the rules would affect steps, or None if the cluster is too old to evaluate that."""
-    try:
-        return await client.access.plan_egress(text, days=days)
-    except ApiError as error:
-        if error.status in (404, 409):
-            return None
-        raise
 
 
 def print_plan(plan: Mapping[str, Any]) -> None:

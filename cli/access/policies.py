@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from cli.access.egress_log import fetch_step_plan, print_plan
+from cli.access.egress_log import print_plan
 from cli.approvals.change_request_output import local_time_text
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
@@ -32,7 +32,6 @@ from thaiyyal.client import ApiError, Client
 
 ROLES = click.Choice(["guest", "viewer", "operator", "author", "admin"])
 PERMISSIONS = tuple(str(each) for each in Permission if each is not Permission.OPEN)
-_SANDBOX_NOTES = (SANDBOX_NOTE, "Python steps run behind walls")  # The second is the text of release 0.22.
 everywhere_option = click.option(
     "--everywhere", is_flag=True, help="Use the rules that apply to all tenants and to the cluster."
 )
@@ -87,7 +86,7 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
     """
     text = read_text(file)
     found = call_node(addresses, lambda client: client.access.plan_rules(text, days=days))
-    steps = call_node(addresses, lambda client: fetch_step_plan(client, text, days))
+    steps = call_node(addresses, lambda client: client.access.plan_egress(text, days=days))
     if as_json:
         print_json({**found, "steps": steps})
         return
@@ -115,14 +114,13 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
         if (others := found.get("changes_total", 0) - len(found["changes"])) > 0:
             note_truncated(f"{others:,} other calls would have had a different result too")
     else:
-        none = "no call" if steps is not None and steps["changes"] else "nothing"
+        none = "no call" if steps["changes"] else "nothing"
         note(f"{none} would have had a different result; checked {covers}")
     if found["without_groups"]:
         users = count_text(found["without_groups"], "user")
         note(f"the groups of {users} are unknown, so the rules were evaluated without groups")
-    _print_notes(found, exclude=() if steps is None else _SANDBOX_NOTES)  # The plan explains this better.
-    if steps is not None:
-        print_plan(steps)
+    _print_notes(found, exclude=(SANDBOX_NOTE,))  # The plan explains this better.
+    print_plan(steps)
 
 
 _DECISION_LABELS = {"yes": "allowed", "no": "denied", "held": "needs approval"}

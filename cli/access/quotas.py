@@ -15,7 +15,6 @@ from cli.ui.output import note, print_json, print_table, report_result
 from node.language.policies.policy import weight_max, weight_min
 from node.language.policies.resources import SizeInvalid, cpu_text, memory_text, parse_cpu, parse_memory
 from thaiyyal.client import Client
-from thaiyyal.errors import ApiError
 
 _NONE: Final = "none"
 _Columns = Mapping[str, tuple[str, Callable[[Any], object]]]
@@ -168,17 +167,9 @@ def delete_command(tenant: str, addresses: list[str], as_json: bool) -> None:
 
 async def _set(client: Client, tenant: str, given: Mapping[str, Any]) -> Mapping[str, Any]:
     """Set the given quotas, or remove all of the tenant's quotas if `given` is empty."""
-    try:
-        return await client.access.set_quota(
-            tenant, **(given or dict.fromkeys([*_ADMISSION_COLUMNS, *_RESOURCE_COLUMNS]))
-        )
-    except ApiError as refusal:
-        if refusal.code != "unknown_field":  # Older nodes respond with this code.
-            raise
-        if given:
-            refusal.what_to_do = "--cpu, --memory and --share need feature level 14: upgrade all nodes first"
-            raise
-    return await client.access.set_quota(tenant)
+    return await client.access.set_quota(
+        tenant, **(given or dict.fromkeys([*_ADMISSION_COLUMNS, *_RESOURCE_COLUMNS]))
+    )
 
 
 def _print(quotas: list[Mapping[str, Any]]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import json
 import re
 import sys
@@ -18,6 +17,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table
+from node.language.loading.source import SourceInvalid, decode_text
 
 Entry = Mapping[str, Any]
 _KEEP, _REVOKE, _UNDECIDED = "keep", "revoke", "?"
@@ -25,8 +25,8 @@ _FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 _LINE_CHARS_MAX: Final = 2_000
 """The number of characters of a form line that are searched for an id."""
 _HEAD: Final = re.compile(r"#\s*Tenant (\S+)\.\s")
-_ANSWER: Final = re.compile(r"(?:(keep)|revoke|take[- ]away)\s+(?!#)(\S.*)", re.IGNORECASE)
-"""A decision in a form. Forms of release 0.22 use `take-away` for `revoke`."""
+_ANSWER: Final = re.compile(r"(?:(keep)|revoke)\s+(?!#)(\S.*)", re.IGNORECASE)
+"""A decision in a form."""
 _QUOTED: Final = re.compile(r'("(?:[^"\\]|\\["\\])*")(?:\s+#.*)?')
 _ID_END: Final = re.compile(r"(?<=\S)\s+#|$")
 _REVOCATION_MESSAGES: Final = {
@@ -229,17 +229,14 @@ def _read_form(file: IO[bytes], tenant: str, entries: Iterable[Entry]) -> list[t
 
 
 def _decode_form(file: IO[bytes]) -> str:
-    """Decode the form as UTF-8, or as UTF-16, which PowerShell uses for redirected output."""
+    """Read a form as text."""
     content = file.read(_FILE_BYTES_MAX + 1)
     if len(content) > _FILE_BYTES_MAX:
         raise exits.Stop(f"{file.name} is larger than {_FILE_BYTES_MAX} bytes", exits.USAGE)
-    is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return content.decode("utf-16" if is_wide else "utf-8-sig")
-    except UnicodeDecodeError as error:
-        number = error.object.count(b"\n", 0, error.start) + 1
-        text = f"{file.name}, line {number} is not valid UTF-8; save the file as UTF-8"
-        raise exits.Stop(text, exits.USAGE) from None
+        return decode_text(content)
+    except SourceInvalid as error:
+        raise exits.Stop(f"{file.name}: {error.message}", exits.USAGE) from None
 
 
 def _candidate_ids(text: str, known: Mapping[str, list[str]]) -> list[str]:

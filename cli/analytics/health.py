@@ -50,8 +50,7 @@ class AnalyticsHealth:
 async def gather(client: Client) -> AnalyticsHealth:
     """Fetch the status of the tables and SLOs.
 
-    The result is empty if the caller lacks permission or the node runs an older release. The node starts an analytics
-    process only if there are SLOs.
+    The result is empty if the caller lacks permission. The node starts an analytics process only if there are SLOs.
     """
     try:
         async with asyncio.timeout(_STATUS_TIMEOUT_S):

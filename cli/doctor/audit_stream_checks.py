@@ -15,7 +15,7 @@ lag_warn_s: Final = 900.0  # Matches the alert's threshold.
 
 
 async def gather(client: Client) -> Sequence[Stream]:
-    """Return the audit streams, or none if the caller may not list them or the node is too old."""
+    """Return the audit streams, or none if the caller may not list them."""
     try:
         return await client.audit.streams.list()
     except ApiError:

@@ -102,7 +102,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
             cluster = await client.cluster.view()
             members = await client.cluster.members()
             regions = await region_checks.gather(client, members)
-            partitions = await partition_checks.gather(client, cluster)
+            partitions = await partition_checks.gather(client)
             calendars, requests = await _calendars(client), await _change_requests(client)
             egress_log = await _egress_log(client) if cluster.leader_id is not None else None
             packages = await _packages(client) if cluster.leader_id is not None else ()
@@ -154,7 +154,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
 
 
 async def _calendars(client: Client) -> Sequence[Calendar]:
-    """Return the calendars that schedules use, or none if the caller may not list them or the node is too old."""
+    """Return the calendars that schedules use, or none if the caller may not list them."""
     try:
         return [calendar for calendar in await client.calendars.list() if calendar.schedules]
     except ApiError:

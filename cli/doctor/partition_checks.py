@@ -7,16 +7,14 @@ from collections.abc import Sequence
 from cli.doctor.findings import HealthFinding
 from cli.partitions.output import voters_text
 from cli.ui.output import abbreviate_list, one_line
-from node.schema.feature_levels import LEVEL_0_23
-from thaiyyal.api.cluster import Cluster
 from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.client import ApiError, Client
 
 
-async def gather(client: Client, cluster: Cluster) -> Sequence[ClusterPartition]:
+async def gather(client: Client) -> Sequence[ClusterPartition]:
     """Return the partitions other than `default`, which the other checks cover."""
     try:
-        return (await client.partitions.list())[1:] if cluster.feature_level >= LEVEL_0_23 else ()
+        return (await client.partitions.list())[1:]
     except ApiError:
         return ()
 

@@ -25,7 +25,7 @@ drain_forgotten_after: Final = timedelta(hours=12)  # Maintenance takes one nigh
 
 
 async def gather(client: Client, members: Sequence[Member]) -> RegionsOverview | None:
-    """Return the regions, or None if the cluster has none or the node is too old to report them."""
+    """Return the regions, or None if the cluster has none or the request is refused."""
     if not any(member.region for member in members):
         return None
     try:

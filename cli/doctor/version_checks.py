@@ -19,7 +19,7 @@ _ADVICE: Final = (
 
 
 async def gather(client: Client) -> VersionProblems | None:
-    """Return the problems, or None if the caller may not list them or the cluster is too old."""
+    """Return the problems, or None if the caller may not list them or some nodes still run 0.23.0."""
     found = None
     with suppress(ApiError):
         for _ in range(_REQUESTS_MAX):

@@ -111,9 +111,9 @@ def _text(name: str, data: bytes) -> str:
     if len(data) > _FILE_BYTES:
         raise click.UsageError(f"{name} is larger than {_FILE_BYTES} bytes")
     try:
-        text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+        text = data.decode("utf-8-sig")
     except UnicodeDecodeError:
-        raise click.UsageError(f"{name} is not valid UTF-8 text") from None
+        raise click.UsageError(f"{name} is not valid UTF-8 text; save the file as UTF-8") from None
     if text := text.removesuffix("\n").removesuffix("\r"):
         return text
     raise click.UsageError(f"the value of {name} is empty; to remove the field, use `--unset {name}`")

@@ -13,7 +13,7 @@ from thaiyyal.client import ApiError, Client
 
 
 async def gather(client: Client) -> Sequence[JsonObject]:
-    """Return the origins of all workflows, or none if the caller lacks permission or the node is too old."""
+    """Return the origins of all workflows, or none if the caller lacks permission."""
     with suppress(ApiError):
         return await client.templates.origins()
     return ()

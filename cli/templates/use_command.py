@@ -275,7 +275,7 @@ class TemplateWizard:
                     self._options.addresses, self._template, sample, self._answers, asks_others=False
                 )
             except ApiError as refusal:
-                if refusal.status not in (403, 409):  # no permission, or the cluster feature level is too low
+                if refusal.status not in (403, 409):  # The caller or the cluster may not run tests.
                     raise
                 why = (
                     "this cluster runs only signed workflows"

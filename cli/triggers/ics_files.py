@@ -17,7 +17,7 @@ from cli.common import exits
 from cli.common.files import file_bytes_max, file_value
 from cli.triggers.ics_events import PROPERTIES, ClosedPeriod, IcsEvent, InvalidIcsEvent, read_event, wall_time
 from cli.ui.output import abbreviate_list
-from node.language.loading.source import NUL_REASON, encoding_of
+from node.language.loading.source import NUL_REASON
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.time_zones import zone_of
 
@@ -211,21 +211,13 @@ def _read_text(path: str) -> str:
     for beginning, what in _OTHER_FILE_TYPES:
         if content.lstrip().removeprefix(b"\xef\xbb\xbf").startswith(beginning):
             _refuse(path, what)
-    encoding, mark_length = encoding_of(content)
-    content = content[mark_length:]
-    if encoding == "utf-8":
-        content = _FOLD.sub(b"", content)  # A fold may split a multibyte character.
     try:
-        text = content.decode(encoding)
+        text = _FOLD.sub(b"", content).decode("utf-8-sig")  # A fold may split a multibyte character.
     except UnicodeDecodeError as error:
-        _refuse(
-            path,
-            f"is not {encoding.upper()} text (byte 0x{content[error.start]:02x}): save the file as UTF-8",
-        )
+        _refuse(path, f"is not UTF-8 text (byte 0x{error.object[error.start]:02x}): save the file as UTF-8")
     if "\0" in text:
         _refuse(path, f"cannot be read, because {NUL_REASON}: save the file as UTF-8")
-    text = re.sub(r"\r{0,2}\n|\r", "\n", text)
-    return text if encoding == "utf-8" else re.sub(r"\n[ \t]", "", text)
+    return re.sub(r"\r{0,2}\n|\r", "\n", text)
 
 
 def _calendars(path: str, text: str) -> list[_Calendar]:

@@ -3,5 +3,4 @@
 output.py              tables, JSON, notes, and the live display of an execution
 hints.py               adjusts suggested commands so that they can be pasted
 wait_notices.py        explains why a command is waiting
-encoding_fallback.py   replacement characters for streams that are not UTF-8
 """

@@ -26,7 +26,6 @@ from rich.text import Text
 
 from cli.debugging.paused_steps import is_at_breakpoint, steps_at_breakpoints
 from cli.ui.cleanup_output import cleanup_event_text, cleanup_lines
-from cli.ui.encoding_fallback import is_unicode
 from cli.ui.hints import with_node
 from thaiyyal.client import TERMINAL, Event, Execution, ExecutionSummary, Step, Usage
 from thaiyyal.files import File, in_json
@@ -109,9 +108,14 @@ def printable_json(document: Any, *, indent: int | None = None) -> str:
     return text if text.isascii() else _C1_CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
+def is_unicode_output() -> bool:
+    """Return whether standard output can represent every character."""
+    return (sys.stdout.encoding or "utf-8").lower().startswith("utf")
+
+
 def json_text(value: Any, *, indent: int | None = None, file: Callable[[Any], Any] = in_json) -> str:
     """Serialize to JSON, converting files with `file`. Non-ASCII is escaped if standard output is not Unicode."""
-    return json.dumps(value, ensure_ascii=not is_unicode(sys.stdout.encoding), indent=indent, default=file)
+    return json.dumps(value, ensure_ascii=not is_unicode_output(), indent=indent, default=file)
 
 
 def note(text: str) -> None:
@@ -185,7 +189,7 @@ def duration_text(started: str | None, finished: str | None) -> str:
 
 def execution_duration_text(execution: Execution | ExecutionSummary) -> str:
     """Format an execution's duration. If it is still running, format the time since its acceptance."""
-    if execution.duration_s is None:  # Nodes of release 0.22.0 do not send the field either.
+    if execution.duration_s is None:
         return duration_text(execution.created_at, execution.finished_at)
     return _seconds_text(execution.duration_s)
 

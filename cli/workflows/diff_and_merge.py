@@ -24,8 +24,7 @@ from cli.common.files import (
 )
 from cli.common.node_calls import call_node
 from cli.common.options import complete_file_path, json_option, node_option, parse_workflow_ref
-from cli.ui.encoding_fallback import is_unicode
-from cli.ui.output import abbreviate_list, note, one_line, strip_control_chars
+from cli.ui.output import abbreviate_list, is_unicode_output, one_line, strip_control_chars
 from cli.workflows.definition_files import (
     check_workflow,
     form_of,
@@ -178,9 +177,6 @@ async def _callers(client: Client, before: _Side, after: _Side) -> dict[str, Any
 
 async def broken_callers(client: Client, registered: Workflow, tree: Tree) -> dict[str, Any]:
     """Return the compatibility report, including the callers that would break if `tree` replaced this version."""
-    if registered.newest_version is None:
-        note(f"the callers of {registered.id} were not checked, because that needs cluster feature level 10")
-        return input_compatibility(payload_tree(registered.payload), tree)
     found = await client.releases.compatibility(
         registered.id, workflow=json_of(tree), against=registered.version
     )
@@ -254,7 +250,7 @@ def _present(found: MergeConflict) -> dict[str, Any]:
 def print_tree(document: Any) -> None:
     """Print a document like `print_json`, preserving how its numbers were written."""
     text = json_of(document, "  " if sys.stdout.isatty() else None)
-    if not is_unicode(sys.stdout.encoding):
+    if not is_unicode_output():
         text = re.sub(r"[^\x00-\x7f]+", lambda found: json.dumps(found[0])[1:-1], text)
     click.echo(text)
 

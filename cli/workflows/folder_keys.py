@@ -38,7 +38,7 @@ class FolderKeys:
         found: dict[str, str] = {}
         text = as_json(file.tree)
         if unscoped or '"class"' in text:
-            with suppress(ApiError):  # Older nodes do not know `id`.
+            with suppress(ApiError):  # Nodes of 0.23.0 do not know `id`.
                 report = await client.validate(text, workflow_id=id)
                 found = {
                     each["path"]: each["message"]

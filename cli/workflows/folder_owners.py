@@ -33,7 +33,7 @@ class ResourceOwners:
             pages = iterate_pages(client.projects.resources)
             return cls(options, [each async for each in pages])
         except ApiError as refusal:
-            if refusal.code not in ("no_such_route", "conflict"):  # The node or the feature level is too old.
+            if refusal.code not in ("no_such_route", "conflict"):  # Some nodes still run 0.23.0.
                 raise
             return cls(options, None)
 

@@ -332,17 +332,14 @@ async def _compare(
         file = replace(file, tree=await validator.with_packages(file.tree))
     item.changes = diff_definitions(item.tree, file.tree)
     item.detail = summarize_changes(item.changes)
-    has_labels = current.newest_version is not None
     releasing = await _version_in_release(client, current)
-    if not item.changes and (current.live_version or not has_labels) and not releasing:
+    if not item.changes and current.live_version and not releasing:
         if as_json(item.tree) != as_json(file.tree):
             item.state, item.action = "redrawn", "register"
-        elif has_labels and _should_adopt(current, file):
+        elif _should_adopt(current, file):
             item.action = "adopt"
         return
     item.state, item.action = "changed", "register"
-    if not has_labels:
-        return
     known = await _matching_version(client, current, file.tree) if item.changes else current
     if known is not None and known.turned_back:
         item.state, item.action = "turned_back", "none"

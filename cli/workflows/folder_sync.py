@@ -64,9 +64,8 @@ from cli.workflows.folder_plan import (
 from node.language.versions.difference import Tree, change_to_json
 from node.language.versions.layout import as_json as json_of
 from node.language.versions.layout import format_json_like
-from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal._transport.paging import iterate_pages
-from thaiyyal.client import ApiError, Client, Workflow
+from thaiyyal.client import Client, Workflow
 
 if TYPE_CHECKING:
     from cli.project.files import ProjectFiles
@@ -126,7 +125,7 @@ def export_command(
             click.echo(one_line(str(path)))
         if found[id].signers or os.path.exists(f"{path}.sig"):
             note(one_line(f"{path} differs from the file that was signed; sign it again"))
-        if found[id].live_version is None and found[id].newest_version is not None:
+        if found[id].live_version is None:
             note(f"{id} has no live version; apply will make this file live, unless you add --stage")
     if as_json:
         rows = [
@@ -355,7 +354,6 @@ def apply_plan(
     """Make and apply a plan for each tenant, and print the result. With `is_project`, the JSON lists all resources."""
 
     async def plan_and_apply(client: Client) -> bool:
-        await _check_level(client)
         plan = await planner(client)
         applier = PlanApplier(
             client, hold=options.hold, reason=reason, report=_ignore if as_json else click.echo
@@ -522,18 +520,6 @@ def project_planner(files: ProjectFiles, options: FolderSyncOptions) -> Planner:
         return plan
 
     return plan_whole_project
-
-
-async def _check_level(client: Client) -> None:
-    with suppress(ApiError):  # A caller who may not view the cluster finds out from the first registration.
-        level = (await client.cluster.view()).feature_level
-        if level is not None and level < LABELS_LEVEL:  # Reverting a file would have no effect.
-            raise exits.Stop(
-                f"apply needs cluster feature level {LABELS_LEVEL}, "
-                f"but the cluster is at level {level}; upgrade all its nodes. "
-                "Until then, use: thaiyyal-node workflows register FILE",
-                exits.REFUSED,
-            )
 
 
 def _blockers(plan: SyncPlan, *, force: bool) -> Iterator[str]:

@@ -1,4 +1,4 @@
-import { Component, type ReactNode, StrictMode, useEffect } from "react"
+import { Component, type ReactNode, StrictMode } from "react"
 import { createRoot } from "react-dom/client"
 // The shared styles must be imported before the styles of each page.
 import "@xyflow/react/dist/base.css"
@@ -10,7 +10,7 @@ import "./style/pages.css"
 import "./style/narrow.css"
 import { PAGES } from "./pages"
 import { Empty } from "./components/basics"
-import { go, HOME, href, useRoute } from "./route"
+import { HOME, href, useRoute } from "./route"
 import { SessionGate } from "./session"
 import { Shell } from "./shell"
 
@@ -40,13 +40,8 @@ class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }
 }
 
 function Page() {
-  const { parts, query } = useRoute()
+  const { parts } = useRoute()
   const page = PAGES.find(({ name }) => name === parts[0])
-  const renamed = PAGES.find(({ formerRoute }) => formerRoute === parts[0])
-  useEffect(() => {
-    if (renamed) go([renamed.name, ...parts.slice(1)], query, { replace: true })
-  }, [renamed, parts, query])
-  if (renamed) return null
   return (
     <ErrorBoundary key={href(parts)}>
       {page ? (

@@ -95,7 +95,7 @@ def _note_other_partitions(addresses: list[str], wanted: dict[str, Any]) -> None
     """Name the partitions, if the user may expect the output to have the records of all tenants."""
 
     async def partitions(client: Client) -> list[str]:
-        with suppress(ApiError):  # An older release has no such route.
+        with suppress(ApiError):  # The caller may not be allowed to read the status.
             return [each["name"] for each in (await client.audit.status()).get("partitions", ())]
         return []
 

@@ -133,19 +133,18 @@ def _write(out: Path, files: Mapping[str, str]) -> None:
 
 
 def _print(report: Mapping[str, Any], out: Path | None) -> None:
-    """Print a summary. A node of release 0.22 sends no heading, groups or interventions."""
+    """Print a report's summary."""
     counts = report["counts"]
     click.echo(f"{report['title']}, {_scope_text(report['tenant'])}")
-    click.echo(f"Organization: {report.get('organization') or 'Not specified (set it with --organization)'}")
+    click.echo(f"Organization: {report['organization'] or 'Not specified (set it with --organization)'}")
     click.echo(f"Period:       {report['from']} to {report['to']} (UTC)")
-    click.echo(f"Author:       {one_line(report.get('author', 'Unknown'))}")
+    click.echo(f"Author:       {one_line(report['author'])}")
     click.echo(report["coverage"]["text"])
     click.echo(
         f"checks with exceptions: {counts['exceptions']}, passed: {counts['holds']}, "
-        f"nothing to test: {counts.get('nothing_to_test', 0)}, need external evidence: {counts['not_ours']}"
+        f"nothing to test: {counts['nothing_to_test']}, need external evidence: {counts['not_ours']}"
     )
-    if "interventions_count" in report:
-        click.echo(f"manual interventions: {report['interventions_count']}")
+    click.echo(f"manual interventions: {report['interventions_count']}")
     if rows := [row for check in report["checks"] for row in _exception_rows(check)]:
         print_table(("CHECK", "EXCEPTIONS", "RECORD", "WHO", "WHAT"), rows)
     for text in report["notes"][1:]:
@@ -161,10 +160,7 @@ def _print(report: Mapping[str, Any], out: Path | None) -> None:
 
 def _exception_rows(check: Mapping[str, Any]) -> Iterator[tuple[object, ...]]:
     """Yield one row for each of a check's first groups of exceptions, and one row for all remaining exceptions."""
-    groups = check.get("exception_groups") or [
-        {**each, "count": 1, "records": [each["record"] or ""]} for each in check["exceptions"]
-    ]
-    shown = groups[:_GROUPS_SHOWN_MAX]
+    shown = check["exception_groups"][:_GROUPS_SHOWN_MAX]
     for group in shown:
         yield check["id"], group["count"], next(iter(group["records"]), ""), group["who"], group["what"]
     if more := check["exceptions_count"] - sum(group["count"] for group in shown):

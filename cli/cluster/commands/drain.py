@@ -80,8 +80,6 @@ def command(
         member = await client.cluster.drain(
             name, on=not off, within_s=within_s, give_up_vote=give_up_vote, reduce_fault_tolerance=has_consent
         )
-        if within_s is not None and member.gone_by is None:
-            note("--within has no effect until all nodes are upgraded, so running tasks are not moved")
         return await _wait_drained(client, member, timeout_s) if wait else member
 
     member = with_consent(lambda given: call_node(addresses, lambda client: request(client, given)), yes)

@@ -20,7 +20,7 @@ from cli.partitions.output import print_partitions
 from cli.regions.output import status_line, verdict_style
 from cli.ui.hints import with_node
 from cli.ui.output import note, one_line, out_console, print_json, print_table, value_text
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from thaiyyal.api.cluster import Cluster, PausedPartition
 from thaiyyal.client import ApiError, Unreachable
 
@@ -58,7 +58,7 @@ def command(addresses: list[str], as_json: bool, everything: bool) -> None:
             out_console().print(Text(with_node(text), style="red"))
         if status.get("region"):
             print_regions(addresses)
-        print_other_partitions(addresses, cluster)
+        print_other_partitions(addresses)
     else:
         reason = str(status.get("reason") or "")
         also = f" ({reason})" if reason and reason not in missing else ""
@@ -104,10 +104,8 @@ def print_regions(addresses: list[str]) -> None:
         out_console().print(Text(status_line(view), style=verdict_style(view)))
 
 
-def print_other_partitions(addresses: list[str], cluster: Cluster) -> None:
+def print_other_partitions(addresses: list[str]) -> None:
     """Print the partitions if there are several, because the rest of the output describes only `default`."""
-    if cluster.feature_level < LEVEL_0_23:
-        return
     try:
         partitions = call_node(addresses, lambda client: client.partitions.list(), retry=WAIT_FOR_DIAGNOSIS)
     except ApiError, Unreachable:

@@ -115,7 +115,7 @@ async def _fetch_bundle(
     except ApiError as error:
         if error.status in (409, 413) or (error.status == 403 and if_gone is not None):
             return _missing(id, "not_replayed", error.detail, workflow_id)
-        if error.status == 404 and error.code != "no_such_route" and if_gone is not None:
+        if error.status == 404 and if_gone is not None:
             return _missing(id, if_gone, error.detail, workflow_id)
         raise
 

@@ -18,7 +18,7 @@ from cli.common.options import json_option, node_option
 from cli.common.read_options import strong_option, why_option
 from cli.executions.result_files import save_files
 from cli.ui.output import print_execution, print_json
-from thaiyyal.client import ApiError, Client, Execution, WaitTimeout
+from thaiyyal.client import Client, Execution, WaitTimeout
 
 PARENT = "executions"
 
@@ -45,12 +45,7 @@ def command(execution_id: str, wait_s: float, save: str | None, addresses: list[
             id = (await client.wait(execution_id, timeout_s=wait_s)).id if wait_s else execution_id
         except WaitTimeout as timeout:
             id = timeout.execution.id
-        try:
-            execution = await client.get(id, steps=True, inputs=True)
-        except ApiError as error:
-            if error.code != "invalid_query":  # Older nodes respond with this code.
-                raise
-            execution = await client.get(id, steps=True)
+        execution = await client.get(id, steps=True, inputs=True)
         return execution, await client.fetch(execution.final_output) if save is not None else None
 
     execution, result = call_node(addresses, request)

@@ -111,7 +111,7 @@ def command(
         return
     out_console().print(execution.id, status_text(execution.status))
     signal = execution.raw.get("signal")
-    if signal is None:  # Older nodes, --start and a repeated signal by key omit this field.
+    if signal is None:  # --start and a repeated signal by key omit this field.
         return
     # The delivery may be about to decide a race, which ends the other waits.
     verb = "was also waiting" if signal["taken"] and name not in signal["waits"] else "now waits"

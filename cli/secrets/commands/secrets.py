@@ -13,6 +13,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.wait_notices import waiting_for
+from node.language.loading.source import encoding_of
 
 SECTION = "Build"
 ORDER = 50
@@ -47,8 +48,9 @@ def _read_value() -> str:
         return value
     with waiting_for("the value on standard input"):
         data = sys.stdin.buffer.read()
+    encoding, mark_length = encoding_of(data)  # `decode_text` would change the line endings.
     try:
-        value = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+        value = data[mark_length:].decode(encoding)
     except UnicodeDecodeError:
         raise exits.Stop(
             "the secret is not valid UTF-8; encode binary data as base64 (`base64 FILE | …`)", exits.REFUSED

@@ -176,7 +176,7 @@ def register_command(
         note(
             f"warning: no node can run this version, so its executions will wait; start a node with --labels {labels}"
         )
-    note(_next_step_hint(workflow, is_staged=hold))
+    note(_next_step_hint(workflow))
 
 
 async def _refuse_generic_name(client: Client, file: str, content: str) -> None:
@@ -199,15 +199,13 @@ async def _lacks_nodes(workflow: Workflow, client: Client) -> bool:
     return False
 
 
-def _next_step_hint(workflow: Workflow, *, is_staged: bool) -> str:
+def _next_step_hint(workflow: Workflow) -> str:
     name = f"{workflow.id}@{workflow.version}"
-    if workflow.newest_version is None or workflow.live_version == workflow.version:
+    if workflow.live_version == workflow.version:
         return f"run it with: thaiyyal-node run --id {workflow.id}"
     if workflow.releasing_version == workflow.version:
         return f"its canary release is in progress; see: thaiyyal-node workflows labels {workflow.id}"
     live = f"live stays at version {workflow.live_version}" if workflow.live_version else "no version is live"
-    if not is_staged and not workflow.turned_back:
-        return f"{live}: to make an earlier version live again, first upgrade all nodes (feature level 10)"
     return (
         f"{'this version was rolled back' if workflow.turned_back else 'staged'}: {live}\n"
         f"try it:      thaiyyal-node run --id {name}\n"
@@ -280,7 +278,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
     for item in workflows:
         if item.releasing_version is not None:
             note(f"{item.id}@{item.releasing_version} is being released")
-        elif item.live_version is None and item.newest_version is not None:
+        elif item.live_version is None:
             note(f"{item.id} has no live version")
     listed = {item.id for item in workflows}
     for made in call_node(addresses, origins.gather):
@@ -319,15 +317,7 @@ def show_command(
 
     async def fetch_details(client: Client) -> tuple[Workflow, list[str], VersionUsage]:
         workflow = await client.get_workflow(id, version=pin)
-        if workflow.newest_version is None:  # The leader runs an older release.
-            return workflow, [], VersionUsage({}, ())
-        try:
-            labels, use = await client.releases.labels(id), await client.releases.usage(id)
-        except ApiError as refusal:
-            # These mean that the cluster does not support labels yet.
-            if refusal.code not in ("conflict", "no_such_route"):
-                raise
-            return workflow, [], VersionUsage({}, ())
+        labels, use = await client.releases.labels(id), await client.releases.usage(id)
         lines = label_lines(labels) + (release_lines(labels.running) if labels.running else [])
         if workflow.version == (workflow.live_version or workflow.newest_version):
             lines += await origins.origin_lines(client, id, workflow.payload)

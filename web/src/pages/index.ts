@@ -19,7 +19,6 @@ export interface Page {
   section?: (typeof SECTIONS)[number] // the group in the menu; without one, the page is an icon below the menu
   title: string
   keywords?: string // other names under which the command palette finds the page
-  formerRoute?: string // URLs that start with this segment redirect to the page
   route?: string // The first segment of the page's URL. The default is the name of its folder.
   key?: string // keyboard shortcut, pressed after "g"
   icon?: LucideIcon // a page without an icon appears in the command palette, but not in the navigation

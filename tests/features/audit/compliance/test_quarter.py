@@ -299,7 +299,7 @@ def test_a_review_by_form_revokes_access_and_is_audited(quarter, review, tmp_pat
     assert listed[f"token:{stays['id']}"]["may"][-1] == "workflows:read"
     form = review("--form").replace(f"? token:{stays['id']}", f"keep {stays['id']}")
     for id in taken:
-        form = form.replace(f"? {id}", f"take-away {id}")
+        form = form.replace(f"? {id}", f"revoke {id}")
     (tmp_path / "form").write_text(form)
     assert review(f"--answers {tmp_path / 'form'}").splitlines()[-1] == transcribed(1, 4)
 
@@ -431,14 +431,14 @@ def test_a_form_is_read_in_common_encodings(review, form):
         unicodedata.normalize("NFD", text.replace("  #", " #")).encode(),
     ):
         assert json.loads(form(content))["kept"] == ["jwt:zoë"]
-    assert "line 1" in form(b"? take-away jwt:lee\n", 2)
+    assert "line 1" in form(b"? revoke jwt:lee\n", 2)
     assert form("#\nkeep jwt:zoë".encode("cp1252"), 2) == transcribed(2, "UTF-8")
 
 
 def test_a_form_revokes_nothing_from_a_user_with_a_similar_name(review, form):
     text = review("--form")
-    other = text.replace("Tenant dock.", "Tenant shop.").replace("? jwt:zoë", "take-away jwt:zoë")
+    other = text.replace("Tenant dock.", "Tenant shop.").replace("? jwt:zoë", "revoke jwt:zoë")
     assert "THAIYYAL_TENANT=shop" in form(other.encode(), 2)
-    assert "'jwt:lee' or 'jwt:lee  # 2'" in form(b"take-away jwt:lee  # 2  # viewer\n", 2)
-    filled = re.sub(r'(?m)^\?(?= "?jwt:lee  # 2)', "take away", text)
+    assert "'jwt:lee' or 'jwt:lee  # 2'" in form(b"revoke jwt:lee  # 2  # viewer\n", 2)
+    filled = re.sub(r'(?m)^\?(?= "?jwt:lee  # 2)', "revoke", text)
     assert json.loads(form(filled.encode()))["taken_away"] == ["jwt:lee  # 2"]

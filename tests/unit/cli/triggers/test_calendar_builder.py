@@ -310,7 +310,7 @@ def test_a_url_is_rejected_as_a_file() -> None:
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r", "\r\r\n"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_files_are_read_in_each_encoding_with_each_line_end(
     tmp_path: Path, line_end: str, encoding: str
 ) -> None:
@@ -320,8 +320,8 @@ def test_files_are_read_in_each_encoding_with_each_line_end(
     assert closed(files=[str(file)]) == ["2027-12-24 Betriebsferien für alle"]
 
 
-@pytest.mark.parametrize("encoding", ["cp1251", "utf-16-le"])
-def test_an_undeclared_encoding_is_refused(tmp_path: Path, encoding: str) -> None:
+@pytest.mark.parametrize("encoding", ["cp1251", "utf-16", "utf-16-le"])
+def test_an_encoding_other_than_utf_8_is_refused(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "days.ics"
     file.write_bytes("BEGIN:VCALENDAR\nX-WR-CALNAME:Праздники\nEND:VCALENDAR\n".encode(encoding))
     with pytest.raises(Stop, match="save the file as UTF-8"):

@@ -108,12 +108,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
     try {
       if (button === "try") {
         const calls = await post<PolicyDryRun>("/v1/access/rules:plan", { text })
-        const steps = await post<StepPolicyDryRun>("/v1/access/reach:plan", { text }).catch(
-          (problem: Problem) => {
-            if (problem.status !== 409) throw problem // 409 means that some nodes run an older release
-            return undefined
-          },
-        )
+        const steps = await post<StepPolicyDryRun>("/v1/access/reach:plan", { text })
         setDryRun({ ...calls, steps })
         return ""
       }
@@ -208,10 +203,10 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
       {dryRun && <DryRunResult dryRun={dryRun} />}
       {dryRun && (
         <Notes
-          notes={dryRun.notes.filter((note) => !dryRun.steps || !note.startsWith(SANDBOX_NOTE_PREFIX))}
+          notes={dryRun.notes.filter((note) => !note.startsWith(SANDBOX_NOTE_PREFIX))}
         />
       )}
-      {dryRun?.steps && <StepPolicyImpact dryRun={dryRun.steps} />}
+      {dryRun && <StepPolicyImpact dryRun={dryRun.steps} />}
     </Form>
   )
 }
@@ -224,7 +219,7 @@ forbid (principal, action == Action::"workflows:write",
 const SANDBOX_NOTE_PREFIX = "Python steps run in a sandbox"
 
 interface PolicyDryRun {
-  steps?: StepPolicyDryRun
+  steps: StepPolicyDryRun
   since: string
   calls: number
   without_groups: number

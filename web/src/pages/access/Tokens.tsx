@@ -150,13 +150,13 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
   const [text, setText] = useState<string>()
   const [notes, setNotes] = useState<string[]>([])
   const create = async () => {
-    // older nodes reject `documents_only` and `deploys`
+    // Nodes of 0.23.0 reject `deploys`, so it is sent only if it is set.
     const body = {
       name: name.trim(),
       role,
       tenant,
       ttl_s: Number(ttl),
-      documents_only: isDocumentsOnly || undefined,
+      documents_only: isDocumentsOnly,
       deploys: deploys || undefined,
     }
     const created = await requestToken("/v1/access/tokens", body)

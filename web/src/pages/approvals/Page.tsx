@@ -36,7 +36,6 @@ import "./page.css"
 export const page: Page = {
   place: 21,
   section: "Operate",
-  formerRoute: "decisions",
   title: "Approvals",
   keywords: "inbox forms change requests decisions",
   key: "i",

@@ -50,16 +50,14 @@ interface Check {
   limit: string
   controls: string[]
   exceptions_count: number
-  exceptions: { record: number | null; at: string | null; tenant: string; who: string; what: string }[]
-  /** Missing while the leader runs release 0.22, like the optional fields of Report. */
-  exception_groups?: ExceptionGroup[]
+  exception_groups: ExceptionGroup[]
 }
 
 interface Report {
-  organization?: string | null
-  author?: string
-  interventions?: Intervention[]
-  interventions_count?: number
+  organization: string | null
+  author: string
+  interventions: Intervention[]
+  interventions_count: number
   coverage: { is_whole: boolean; text: string }
   standard: string
   title: string
@@ -213,7 +211,7 @@ function ReportView({ params }: { params: ReportParams }) {
           {report.from} to {report.to} (UTC)
         </dd>
         <dt>Author</dt>
-        <dd>{report.author ?? "Unknown"}</dd>
+        <dd>{report.author}</dd>
       </dl>
       <p className={`note ${report.coverage.is_whole ? "" : "wait"}`}>{report.coverage.text}</p>
       {Object.entries(RESULTS).map(([result, title]) => {
@@ -260,8 +258,8 @@ function DownloadButton({ params }: { params: ReportParams }) {
 }
 
 function Interventions({ report }: { report: Report }) {
-  const shown = report.interventions?.slice(0, SHOWN_MAX) ?? []
-  const count = report.interventions_count ?? 0
+  const shown = report.interventions.slice(0, SHOWN_MAX)
+  const count = report.interventions_count
   if (!count) return null
   return (
     <section className="checks" aria-label="Manual interventions">
@@ -301,16 +299,6 @@ function Interventions({ report }: { report: Report }) {
   )
 }
 
-const groupsOf = (check: Check): ExceptionGroup[] =>
-  check.exception_groups ??
-  check.exceptions.map(({ record, at, ...rest }) => ({
-    ...rest,
-    count: 1,
-    first_at: at,
-    last_at: at,
-    records: record ? [record] : [],
-  }))
-
 function RecordLinks({ group }: { group: ExceptionGroup }) {
   const shown = group.records.slice(0, RECORDS_SHOWN_MAX)
   if (!shown.length) return "–"
@@ -327,7 +315,7 @@ function RecordLinks({ group }: { group: ExceptionGroup }) {
 }
 
 function CheckFold({ check, hasTenants }: { check: Check; hasTenants: boolean }) {
-  const shown = groupsOf(check).slice(0, SHOWN_MAX)
+  const shown = check.exception_groups.slice(0, SHOWN_MAX)
   const has = (field: "first_at" | "tenant" | "who") => shown.some((one) => one[field])
   const hasRecords = shown.some((one) => one.records.length)
   const title = (

@@ -18,7 +18,7 @@ interface SignalProps extends SignalTarget {
 }
 
 interface SignalResponse {
-  /** Older nodes omit this field. */
+  /** Missing if the request repeats an earlier one. */
   signal?: { taken: boolean; waits: string[] }
 }
 

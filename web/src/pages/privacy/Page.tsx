@@ -8,7 +8,6 @@ import "./page.css"
 export const page: Page = {
   place: 43,
   section: "Admin",
-  formerRoute: "people",
   title: "Privacy",
   keywords: "personal data PII GDPR erasure legal holds",
   key: "p",

@@ -23,7 +23,6 @@ export const page: Page = {
   place: 12,
   section: "Build",
   route: "triggers",
-  formerRoute: "schedules",
   title: "Triggers",
   keywords: "webhooks schedules cron events messages queue consumer",
   key: "s",

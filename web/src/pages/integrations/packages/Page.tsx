@@ -8,7 +8,6 @@ export const page: Page = {
   place: 15,
   section: "Build",
   route: "integrations",
-  formerRoute: "packages",
   title: "Integrations",
   keywords: "packages plugins install apps connectors slack postgres",
   key: "b",

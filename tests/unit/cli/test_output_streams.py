@@ -8,12 +8,9 @@ import os
 import sys
 from pathlib import Path
 
-import click
 import pytest
 
 from cli.main import main
-from cli.ui.encoding_fallback import install_encoding_fallback
-from cli.ui.output import out_console, plain_table
 from tests.transcripts import transcribed
 
 THAI = "สวัสดี"
@@ -34,7 +31,8 @@ def printed(monkeypatch: pytest.MonkeyPatch, encoding: str, *arguments: str) -> 
     with pytest.raises(SystemExit) as ended:
         main(arguments)
     assert ended.value.code == 0
-    return out.getvalue().decode(encoding)
+    # click treats an ASCII stream as a misconfiguration, and writes UTF-8 to it.
+    return out.getvalue().decode("utf-8" if encoding == "ascii" else encoding)
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1", "cp1252", "cp874"])
@@ -45,25 +43,6 @@ def test_a_result_is_lossless_in_every_encoding(
     assert json.loads(shown.partition("result")[2]) == f"{THAI} ü"
     document = json.loads(printed(monkeypatch, encoding, "run", workflow, "--local", "--json"))
     assert document["node_results"] == {"→a": f"{THAI} ü"}
-
-
-def test_an_unencodable_character_gets_a_replacement_of_the_same_width(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Tables come from rich and lines from click, which treats ASCII as a misconfiguration and would write UTF-8."""
-    out = io.BytesIO()
-    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(out, encoding="ascii", write_through=True))
-    install_encoding_fallback()
-    for step in (THAI, "漢字", "abcd"):
-        out_console().print(
-            plain_table(("", "STEP", "STATUS"), [("✓", step, "completed"), ("✗", "b", "failed")])
-        )
-    click.echo("more …")
-    rows = out.getvalue().decode().splitlines()
-    assert [row for row in rows if "completed" in row] == [
-        "+  ????  completed", "+  ????  completed", "+  abcd  completed",
-    ]  # fmt: skip
-    assert rows[-1] == "more ."
 
 
 def test_a_broken_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -80,21 +59,7 @@ def test_a_broken_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path
     assert ended.value.code == 0
 
 
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        (
-            "self",
-            "version",
-        ),
-        ("--help",),
-        (
-            "workflows",
-            "examples",
-            "list",
-        ),
-    ],
-)
+@pytest.mark.parametrize("arguments", [("self", "version"), ("--help",), ("workflows", "examples", "list")])
 def test_output_to_a_full_disk_prints_a_one_line_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], arguments: tuple[str, ...]
 ) -> None:
