@@ -201,11 +201,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
         )}
       </footer>
       {dryRun && <DryRunResult dryRun={dryRun} />}
-      {dryRun && (
-        <Notes
-          notes={dryRun.notes.filter((note) => !note.startsWith(SANDBOX_NOTE_PREFIX))}
-        />
-      )}
+      {dryRun && <Notes notes={dryRun.notes.filter((note) => !note.startsWith(SANDBOX_NOTE_PREFIX))} />}
       {dryRun && <StepPolicyImpact dryRun={dryRun.steps} />}
     </Form>
   )
