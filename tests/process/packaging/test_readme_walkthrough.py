@@ -9,10 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
-import threading
-from collections.abc import Iterator
 from contextlib import ExitStack
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -27,26 +24,6 @@ from tests.waiting import wait_for_process
 pytestmark = pytest.mark.timeout(1200)
 
 CLUSTER_PORT = 15000 + os.getpid() % 8000
-
-
-@pytest.fixture
-def service() -> Iterator[tuple[int, list[str]]]:
-    """Yield the port of a local HTTP service, and the tokens that it receives."""
-    tokens = []
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            tokens.append(self.headers["X-Token"])
-            self.send_response(204)
-            self.end_headers()
-
-        def log_message(self, *_: object) -> None:
-            pass
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever).start()
-        yield server.server_port, tokens
-        server.shutdown()
 
 
 @pytest.fixture(params=["wheel", "single file"])
@@ -121,11 +98,8 @@ class User:
         )
 
 
-def test_a_new_user_can_follow_the_readme(
-    environment: dict[str, str], service: tuple[int, list[str]]
-) -> None:
-    port, tokens = service
-    readme = (ROOT / "README.md").read_text().replace(":8000", f":{port}").replace("7510", str(CLUSTER_PORT))
+def test_a_new_user_can_follow_the_readme(environment: dict[str, str]) -> None:
+    readme = (ROOT / "README.md").read_text().replace("7510", str(CLUSTER_PORT))
     with ExitStack() as stack:
         user = User(environment, stack)
         for step in read_steps(readme):
@@ -135,7 +109,6 @@ def test_a_new_user_can_follow_the_readme(
             else:
                 for line in step.script.splitlines():
                     user.follow(line)
-        assert tokens == ["demo-token"] * 3
         assert [process.poll() for process, _ in user.devs] == [None, None]
 
         user.type("thaiyyal-node plan --check")

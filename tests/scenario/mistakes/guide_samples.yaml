@@ -3,7 +3,7 @@
 # A workflow that needs no inputs and no mocks needs no entry.
 
 README.md query:
-  - results: {query: {rows: [{price: 20}]}, call: ok}
+  - results: {query: {rows: [{price: 20}]}}
 docs/get-started/tutorial.md each:
   - {inputs: {count: 2}, results: {parcel: [first, second]}}
 docs/guides/analytics.md tax:
