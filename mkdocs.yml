@@ -227,6 +227,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/language/version-1.md
       - reference/code-workflows.md
       - reference/cli.md
+      - reference/commands.md
       - reference/api.md
       - reference/openapi.md
       - reference/graphql.md
@@ -305,7 +306,6 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/limits/regions.md
       - reference/metrics.md
       - reference/compatibility.md
-      - reference/old-names.md
       - reference/changelog.md
   - Internals:
       - internals/architecture.md

@@ -18,10 +18,11 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
 ROOT: Final = Path(__file__).parent.parent
-# The OpenAPI page is generated from the code, which the mkdocs command does not have on its import path.
+# The OpenAPI page and the list of commands are generated from the code, which is not on the import path of mkdocs.
 sys.path.insert(0, str(ROOT))
 
 from tests.unit.docs.openapi import document  # noqa: E402
+from tools import cli_reference  # noqa: E402
 
 PACKAGES: Final = {
     f"packages/{page.parent.name}/README.md": f"reference/packages/{page.parent.name}.md"
@@ -41,6 +42,7 @@ BESIDE: Final = {
 _BACKGROUND: Final = (
     "internals/adr/",
     "reference/changelog.md",
+    "reference/commands.md",
     "reference/importers.md",
     "reference/limits/",
     "reference/openapi.md",
@@ -70,6 +72,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     for name, page in BESIDE.items():
         files.append(File.generated(config, page, content=for_site((ROOT / name).read_text(), name)))
     files.append(File.generated(config, "reference/openapi.md", content=document()))
+    files.append(File.generated(config, "reference/commands.md", content=cli_reference.document()))
     return files
 
 

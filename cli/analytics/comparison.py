@@ -88,6 +88,8 @@ def compare_command(
     Without --versions or --periods, the last 7 days (or --last) are compared with the preceding period of the same
     length. A difference whose confidence interval contains zero is not significant.
 
+    Up to five causes are listed. A cause whose effect is under 5% of the largest is omitted.
+
     \b
     Example:
       thaiyyal-node analytics compare order --versions 3,4

@@ -243,6 +243,8 @@ def show_dashboard_command(
 
     The exit status is 1 if any panel's query is rejected.
 
+    Up to 50 rows of each panel are printed.
+
     \b
     Example:
       thaiyyal-node analytics dashboards show weekly

@@ -87,6 +87,8 @@ def list_command(all_tenants: bool, addresses: list[str], as_json: bool) -> None
 
     At a burn rate of 1, the error budget lasts exactly as long as the SLO's period.
 
+    The status is met, burning, missed (the error budget is spent) or idle.
+
     \b
     Example:
       thaiyyal-node analytics slos list

@@ -99,6 +99,10 @@ def sql_command(
     QUERY uses the DuckDB dialect. Use `-` to read it from standard input. `thaiyyal-node analytics tables` describes
     the columns.
 
+    Piped output is tab-separated, without a header, and with NULL as an empty value. --csv puts an apostrophe before
+    text that a spreadsheet would run as a formula. --json prints `columns`, `rows`, `complete_until`, `gaps` and
+    `withheld`.
+
     \b
     Examples:
       thaiyyal-node analytics sql -p w=order \\

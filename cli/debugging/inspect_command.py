@@ -6,6 +6,12 @@ one event and exits.
 
 --export saves the execution as a debug bundle. Give that FILE instead of an id to debug without a node.
 
+An argument that contains a slash, or ends in .tnx, .age or .zip, is always a file name. So is the name of an existing
+file, unless it looks like an execution ID.
+
+In a script, `#` starts a comment, and --json prints each result as one line. The exit status is 1 if a command finds no
+event or the bundle is invalid, and 4 if the node rejects a request.
+
 \b
 Examples:
   thaiyyal-node debug inspect "$ID"

@@ -130,6 +130,9 @@ def show_command(
     the file under the current folder that is named after the workflow, or else the file that `workflows export` would
     write.
 
+    The patch preserves your own edits, and expands a YAML alias whose value it changes. The command fails if the
+    suggestion changes a field that you have also edited.
+
     \b
     Examples:
       thaiyyal-node workflows optimizations show order 3 --patch | git apply

@@ -77,6 +77,9 @@ def what_if_command(
     is first replayed unchanged. If that misses the recorded p95 by more than 15%, or the new load is higher than any
     observed, the command says so and makes no prediction.
 
+    The exit status is 0 even then, so scripts should check `verdict` in the --json output. The simulation covers up to
+    14 days.
+
     \b
     Example:
       thaiyyal-node workflows optimizations what-if order --workers 6

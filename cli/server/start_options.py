@@ -339,7 +339,7 @@ class StartOptionsCommand(ConfiguredCommand):
     multiple=True,
     callback=_language_settings,
     help="Change a limit of the workflow language, such as max_execution_time=10m or max_variables=5000 "
-    "(listed in docs/reference/cli.md).",
+    "(listed in docs/reference/configuration.md).",
 )
 @click.option(
     "--limit",

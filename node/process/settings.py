@@ -183,7 +183,7 @@ class NodeSettings:
     ) -> NodeSettings:
         """Build the settings from the options of `start`. All other settings keep their defaults.
 
-        `language` has the language's limits by name, and `flow_limits` the admission limits (docs/reference/cli.md).
+        `language` has the language's limits by name, and `flow_limits` the admission limits.
         Raises `ValueError` for an unknown name or an invalid value.
         """
         limits = LanguageSettings.from_config(

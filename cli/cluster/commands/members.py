@@ -8,6 +8,13 @@ RESERVED shows what steps with `resources` have reserved, out of the node's capa
 
 REGION appears only if a node was started with --region.
 
+`*` marks the responding node. STATUS is up, joining, draining, drained, down, deaf or unknown. A deaf node is alive,
+but gets no tasks because the connection that delivers them does not respond. RUNNING shows running tasks and slots, LAG
+the log entries behind the leader, and RTT the round-trip time from the leader.
+
+Without a leader, the command shows only what the responding node knows, and missing values appear as `?`. In piped
+output, SANDBOX, RESERVED and REGION come last, so that the other columns have fixed positions.
+
 \b
 Example:
   thaiyyal-node cluster members

@@ -54,6 +54,9 @@ def create_command(
 
     Anyone who has the token can join the cluster, so treat it like a password.
 
+    A node that joins can read all cluster data, unless the token has the role worker. To hide the token from `ps`, give
+    it to `start` with --token-file or THAIYYAL_TOKEN.
+
     \b
     Example:
       thaiyyal-node cluster tokens create --uses 2 --ttl 30m

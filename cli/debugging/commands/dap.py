@@ -4,6 +4,9 @@ The editor starts this command and communicates with it over standard input and 
 a debug bundle, forwards and backwards. `attach` pauses running executions at breakpoints for the length of the session.
 See docs/guides/ide-debugging.md.
 
+A node in the editor's debug configuration overrides --node. The exit status is 2 if the input is a terminal or does not
+follow the protocol.
+
 \b
 Example:
   thaiyyal-node debug dap --node http://127.0.0.1:7410

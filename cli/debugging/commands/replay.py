@@ -6,6 +6,16 @@ node.
 
 The exit status is 1 if anything differs, a replay fails, or there is no execution to test the change on.
 
+Each execution is downloaded as a debug bundle with all its values, which needs the permission to export one, and is
+audited. Executions without a recording are skipped. After a timeout, an invalid bundle or a missing permission, an
+execution is reported as "not replayed", and the command continues.
+
+The definition in --with also applies wherever that workflow ran as a sub-workflow.
+
+--json streams {"executions": […], "summary": {…}}, with one line for each execution. An execution has `outcome`, and
+`differences` with `step`, `path`, `kind` and `fields`. The summary has `ok`, `complete`, `outcomes`, `isolation`, and
+`left_out` with the counts `unfinished` and `test_runs`.
+
 \b
 Examples:
   thaiyyal-node debug replay --workflow order --last 1000 --with order.json

@@ -2,6 +2,35 @@
 
 Each finding says what to do. The exit status is 1 if a check fails.
 
+`?` marks a check that could not run, or a notice that is not a failure.
+
+The command checks the leader, fault tolerance, nodes, certificates, master keys, versions, Python, replication, queues,
+ports and disk speed. It also runs these checks, which are listed under their names in --json:
+
+\b
+  access            tokens and temporary grants that a restore has suspended
+  analytics         damaged files, recent gaps, and tables over 5 min behind
+  cleanup           failed or blocked compensations and `finally` steps
+  clocks            each node's offset from the median of the voters
+  disk              free space, log sync time and damaged data
+  goals             SLOs that are burning, missed or cannot notify
+  limits            enforcement and reservations of the steps' `resources`
+  refused steps     steps that were denied access
+  rescued attempts  attempts without a worker that were dispatched again
+  services          failing services, stopped partitions and silent members
+  starts            budgets, quotas, pauses and limits that block starts
+  stored versions   versions in use that would be refused today (a notice)
+  stuck executions  executions without a next step, which indicates a bug
+  walls             sandbox support of the nodes
+
+The checks `disk` and `services` work without a leader. A disk gets a warning below 2 GiB or 5% of free space, and fails
+below 256 MiB or when the node rejects writes. The clock of a node without a Raft log is checked only if its API can be
+reached.
+
+With regions, the command warns about a lost region, a region whose loss the cluster would not survive, nodes without a
+region, a wrong --home, and a leader outside the home region. It also warns about a running drill, and about a region
+drain that is older than 12 hours or blocks steps.
+
 \b
 Examples:
   thaiyyal-node doctor

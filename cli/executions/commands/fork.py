@@ -5,6 +5,8 @@ The fork reuses the results before STEP, or up to the event --at. Steps that ran
 The fork has its own idempotency keys, so a write that it repeats may take effect twice. You must confirm such a fork,
 or pass --yes. The original execution does not change.
 
+For a step inside a loop, add the iteration: 'STEP[2]', or 'STEP[2][0]' in nested loops.
+
 \b
 Examples:
   thaiyyal-node executions fork ID charge --dry-run

@@ -1,5 +1,7 @@
 """List executions, newest first.
 
+Piped output is tab-separated, without a header.
+
 \b
 Example:
   thaiyyal-node executions list --status failed --workflow order

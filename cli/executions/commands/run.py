@@ -3,6 +3,16 @@
 WORKFLOW is a JSON or YAML file, or `-` for standard input. With --local, it can also be a Python file with one
 `@workflow` function. To run such a function on a cluster, `deploy` it, and then use --id.
 
+The workflow's ID is the file's `workflow_id`, or else the file's name. For a file named workflow.json or workflow.yaml,
+it is the folder's name.
+
+Ctrl-C stops the command, but not the execution. The command follows an execution that restarts. Its automatic retries
+are safe, but running it again starts a second execution, unless you pass --key.
+
+With --local, there are no signals and no dead-letter queue, so a step that would wait for an operator fails. If a
+compensation or a `finally` step fails or is blocked, the execution is terminated, and the compensations that did not
+run are listed.
+
 \b
 Examples:
   thaiyyal-node run workflows/order.json -i quantity=3

@@ -3,6 +3,8 @@
 If the execution restarts, the command follows its successors.
 With --json, or if the output is not a terminal, the command prints one event per line.
 
+If the connection is lost, the command retries for a minute, and continues without missing or repeating an event.
+
 \b
 Example:
   thaiyyal-node executions watch ID

@@ -6,6 +6,11 @@ one line per message until it completes or you press Ctrl-C. If its node fails, 
 
 The exit status is 1 if part of the request failed, 4 if all of it failed, and 7 if it needs approval.
 
+A variable gets the type that the document declares. With --document-id, the types are unknown, so `-i order=4711` sends
+a number. To send a string, add JSON quotes: `-i order='"4711"'`.
+
+An idempotency key has up to 198 ASCII characters, without spaces or double quotes.
+
 \b
 Examples:
   thaiyyal-node graphql '{ executions(first: 5) { nodes { id status } } }'

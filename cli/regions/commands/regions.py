@@ -56,6 +56,9 @@ command = CommandGroup()
 def list_command(addresses: list[str], as_json: bool) -> None:
     """List the regions and their fault tolerance.
 
+    `3/4` means that three of four nodes are up, and `?` marks a value that is not measured. The task rate is averaged
+    over about ten seconds.
+
     \b
     Example:
       thaiyyal-node cluster regions list
@@ -178,6 +181,8 @@ def drill_command(
 
     The exit status is 1 if the drill ends early for that reason, or if the cluster does not return to its previous
     state.
+
+    Ctrl-C stops the command, but not the drill.
 
     \b
     Example:

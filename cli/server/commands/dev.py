@@ -10,6 +10,8 @@ so you can stop one with `kill -9` and see how the cluster responds.
 You can also pass the options of `thaiyyal-node start`, such as --slots, --load or --no-allow-private, or set them in
 the [dev] table of thaiyyal.toml. Press Ctrl-C to stop.
 
+A second Ctrl-C kills the nodes immediately. If a node fails to start, the exit status is 5.
+
 \b
 Example:
   thaiyyal-node dev

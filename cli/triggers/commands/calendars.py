@@ -71,6 +71,8 @@ def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **giv
 
     The change applies immediately to the schedules that use it. Options that close days may be repeated.
 
+    Holidays are unknown after the last day of a calendar. --add does not move that day unless you pass --last-day.
+
     \b
     Examples:
       thaiyyal-node schedules calendars set office --open MON-FRI --country DE
