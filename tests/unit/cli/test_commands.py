@@ -402,7 +402,7 @@ async def test_an_unreadable_ca_prints_a_one_line_error(
         (["start", "--api", "nope"], []),
         (["start", "--slots", "0"], ["`auto`"]),
         (["executions", "show"], []),
-        (["gte", "x"], []),
+        (["statsu"], ["status"]),
         (["executions", "list", "--lmit", "3"], ["--limit"]),
     ],
 )
