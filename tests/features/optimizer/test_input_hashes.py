@@ -34,7 +34,7 @@ from tests.unit.coordinator.storage.test_history_copy import PLAN
 def digest(asking, *, inherited=1.0, secret="one", id="x", **inputs):
     plan = compile_plan(load(flow(formula("before", "1"), asking), registry={**V1_STEP_TYPES, **TYPES}))
     state = RunState(id)
-    state.inputs, state.results["before"] = inputs, brought
+    state.inputs, state.results["before"] = inputs, inherited
     return compute_input_digest(plan, plan.steps[-1], state, Services(secrets={"KEY": secret}))
 
 
