@@ -17,17 +17,14 @@ Start with `client.py`. This package imports nothing from the rest of the projec
     _blocking/      `SyncClient` and its sub-APIs, generated from the async classes
     _transport/     HTTP, credentials, retries and failover
     _backoff.py     exponential backoff, which the node uses too
-    _aliases.py     the import paths and names of earlier releases
 """
 
 from __future__ import annotations
 
-import sys
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
-from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed
 from thaiyyal.contract.existing_connections import (
     ExistingConnection,
@@ -103,11 +100,8 @@ __all__ = [
     "trigger",
     "workflow",
 ]
-__all__ += _aliases.EXPORTED
 _EXPORTED = globals().pop("__all__")  # `__getattr__` provides it.
 _FROM_CONTEXT = ("Decision", "WorkflowContext")
-
-sys.meta_path.append(_aliases.AliasImporter())
 
 
 def __getattr__(name: str) -> Any:
@@ -121,6 +115,4 @@ def __getattr__(name: str) -> Any:
         from thaiyyal import client
 
         return getattr(client, name)
-    if name in _aliases.MOVED:
-        return import_module(f"thaiyyal.{name}")
     raise AttributeError(f"module 'thaiyyal' has no attribute {name!r}")

@@ -31,7 +31,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from thaiyyal import _aliases
 from thaiyyal._blocking.client import SyncClient
 from thaiyyal._client import sub_apis
 from thaiyyal._client.async_client import Client
@@ -78,7 +77,6 @@ from thaiyyal.models import (
     Usage,
     WaitTimeout,
     Workflow,
-    known,
     parse_event,
     parse_execution,
     parse_workflow,
@@ -194,14 +192,11 @@ __all__ = [
     "Workflow",
     "new_idempotency_key",
 ]
-__all__ += _aliases.EXPORTED_BY_CLIENT
 
-_aliases.add_old_names("client", globals())
 
 if not TYPE_CHECKING:  # Type checkers would otherwise accept any name in this module.
 
     def __getattr__(name: str) -> Any:
-        current = _aliases.RENAMED["client"].get(name, name)
-        if current not in sub_apis.LAZY_NAMES:
+        if name not in sub_apis.LAZY_NAMES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return sub_apis.load(current)
+        return sub_apis.load(name)

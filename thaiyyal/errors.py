@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from thaiyyal import _aliases
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.failover import parse_failover_hint
 
 
@@ -25,7 +23,6 @@ class Untrusted(Unreachable):
     """Raised if the node's certificate has an unknown CA. Trust it with `Client(ca=…)` or `THAIYYAL_CA`."""
 
 
-@with_old_names("ApprovalRequired")
 class ApprovalRequired(ClientError):
     """Raised if a policy requires other people to approve the call, which has had no effect yet.
 
@@ -54,7 +51,6 @@ class ApprovalRequired(ClientError):
         )
 
 
-@with_old_names("ApiError")
 class ApiError(ClientError):
     """Raised if the node rejects a request.
 
@@ -90,6 +86,3 @@ class NotRecorded(ApiError):
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         super().__init__(status, problem)
         self.exact_until: int | None = problem.get("exact_until")
-
-
-_aliases.add_old_names("errors", globals())

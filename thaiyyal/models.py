@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
-from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.decoding import decode, decode_all, json_key
 from thaiyyal.errors import ClientError
 
@@ -160,7 +159,7 @@ class Execution:
     inputs: Any = None  # set only if requested
     workflow_label: str | None = None  # the label that it was started with
     # ETA; set when a running execution is fetched and there is enough history
-    expected_end: ExpectedTime | None = None
+    eta: ExpectedTime | None = field(default=None, metadata=json_key("expected_end"))
     waited_for_regions_s: float | None = None  # None if it has not waited for another region
     duration_s: float | None = None  # from `created_at` to `finished_at`; None until the end
     cleanup: Cleanup | None = None  # None if it has no compensations or `finally` steps
@@ -170,8 +169,6 @@ class Execution:
     starts_at: str | None = None  # set while a delayed, debounced or batched execution waits
     calls_total: int | None = None  # None unless it runs a code workflow
     warnings: tuple[str, ...] = field(default=(), compare=False)  # set by a start with an inline workflow
-
-    eta = RenamedField[ExpectedTime | None]()
 
     @property
     def is_terminal(self) -> bool:
@@ -276,17 +273,15 @@ class Workflow:
     signers: tuple[str, ...] = ()
     # The fields below describe the status of the version, not its identity, so comparisons ignore them.
     labels: tuple[str, ...] = field(default=(), compare=False)
-    turned_back: bool = field(default=False, compare=False)
+    rolled_back: bool = field(default=False, compare=False, metadata=json_key("turned_back"))
     live_version: int | None = field(default=None, compare=False)
-    newest_version: int | None = field(default=None, compare=False)  # None if labels are unsupported
+    newest_version: int | None = field(default=None, compare=False)
     releasing_version: int | None = field(default=None, compare=False)
     applied_version: int | None = field(default=None, compare=False)
     compatibility: Compatibility | None = field(default=None, compare=False)  # set by a registration
     # package versions; not set in lists
     packages: Mapping[str, str] = field(default_factory=dict, compare=False)
     warnings: tuple[str, ...] = field(default=(), compare=False)  # set by a registration
-
-    rolled_back = RenamedField[bool]()
 
 
 class ExecutionFailed(ClientError):
@@ -311,14 +306,8 @@ class WaitTimeout(ClientError):
         self.execution = execution
 
 
-def known[T](kind: type[T], item: Mapping[str, Any]) -> T:
-    """Build a dataclass from the matching keys, without conversion. Only programs for earlier releases use this."""
-    names = kind.__dataclass_fields__  # type: ignore[attr-defined]
-    return kind(**{name: value for name, value in item.items() if name in names})
-
-
 def parse_writes(item: Mapping[str, Any]) -> tuple[Write, ...]:
-    """Return the `writes` of a `why` response or a dead letter. Lists and nodes of release 0.22.0 have none."""
+    """Return the `writes` of a `why` response or a dead letter. Lists have none."""
     return decode_all(Write, item.get("writes", ()))
 
 

@@ -21,7 +21,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NoReturn
 
-from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
 from thaiyyal.contract.introspection import check_for_package, describe_step
 from thaiyyal.contract.invocation import call_step as call_step  # Released programs may import it here.
@@ -219,6 +218,3 @@ async def reading(
     finally:
         task.cancel()
         await asyncio.wait([task])
-
-
-_aliases.add_old_names("testing", globals())

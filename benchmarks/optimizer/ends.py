@@ -162,7 +162,7 @@ class DailyLoad:
             found = await self._client.get(id)
             if found.finished_at is not None:
                 break
-            end, part = found.expected_end, (monotonic() - self._began) / self._day_s - 1
+            end, part = found.eta, (monotonic() - self._began) / self._day_s - 1
             if 0 <= part < 1:
                 seen.append((part, time(), end and (_seconds(end.earliest), _seconds(end.latest))))
         self.reads += [Read(workflow, *each, _seconds(found.finished_at)) for each in seen]

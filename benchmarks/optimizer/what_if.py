@@ -159,7 +159,7 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, LoadR
             for other in CLUSTERS:
                 if (other[0] == nodes) != (other[1] == slots):
                     change = {"slots": other[1]} if other[0] == nodes else {"workers": other[0]}
-                    answers[other] = await client.optimizing.what_if(name, **change)
+                    answers[other] = await client.optimizer.what_if(name, **change)
             found[name] = LoadResult(p95_s, answers)
         return found
 
@@ -180,7 +180,7 @@ async def _time_of_many(executions: int) -> tuple[float, dict[str, Any]]:
         await asyncio.gather(*[one_by_one() for _ in range(32)])
         await _wait_for_tables(client)
         began = time.monotonic()
-        answer = await client.optimizing.what_if("many", workers=3)
+        answer = await client.optimizer.what_if("many", workers=3)
         return time.monotonic() - began, answer
 
 

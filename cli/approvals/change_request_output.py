@@ -87,7 +87,7 @@ def required_approvers_text(decision: ChangeRequest) -> str:
 
 def created_resource_text(decision: ChangeRequest) -> str:
     """Name the resource that the caller's own request created (`execution 0001a2…`), or return "" if unknown."""
-    body = (decision.answer or {}).get("body")
+    body = (decision.response or {}).get("body")
     if not isinstance(body, dict):
         return ""
     if "id" not in body:
@@ -112,7 +112,7 @@ def describe_change_request(decision: ChangeRequest) -> str:
 
 
 def _describe_action(decision: ChangeRequest) -> str:
-    operation, thing = decision.operation, decision.thing
+    operation, thing = decision.operation, decision.resource
     kind, _, name = thing.partition(" ")
     shown = name if kind == "workflow" else thing
     if operation in _OPERATION_PHRASES:
@@ -172,7 +172,7 @@ def _name_in_path(decision: ChangeRequest) -> str:
     parts = decision.raw.get("request", {}).get("path", "").partition("?")[0].split("/")
     index = 4 if parts[2:3] in (["access"], ["cluster"], ["encryption"]) else 3
     name = unquote(parts[index]) if parts[1:2] == ["v1"] and len(parts) > index else ""
-    return "" if name == decision.thing.partition(" ")[2] else name
+    return "" if name == decision.resource.partition(" ")[2] else name
 
 
 def _steps_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
@@ -231,7 +231,7 @@ def _difference(decision: ChangeRequest) -> Iterable[str]:
             _move_text(move),
             *[f"! {line}" for line in describe_classification_changes(move["before"], move["after"])],
         ]
-        return [*header_lines, *_diff_lines(decision.thing, decision.id, move["before"], move["after"])]
+        return [*header_lines, *_diff_lines(decision.resource, decision.id, move["before"], move["after"])]
     if field is not None and isinstance(after, dict) and field in after:
         others = {
             name: value
@@ -241,7 +241,7 @@ def _difference(decision: ChangeRequest) -> Iterable[str]:
         header_lines = [f"{name}: {json_text(value)}" for name, value in others.items()]
         if field == "workflow":
             header_lines += [f"! {line}" for line in describe_classification_changes(before, after[field])]
-        return [*header_lines, *_diff_lines(decision.thing, decision.id, before, after[field])]
+        return [*header_lines, *_diff_lines(decision.resource, decision.id, before, after[field])]
     if before is None or request.get("method") not in ("PUT", "DELETE"):
         return _lines(after)
     if isinstance(after, dict) and isinstance(before, dict):

@@ -42,7 +42,7 @@ def print_approval(approval: ApprovalDetails) -> None:
             console.print(Text(f"{'' if index else name:<10}{escape_invisible(line)}".rstrip()))
     if approval.may_reply:
         note(f"reply with: thaiyyal-node approvals reply {_shell_quote(approval.id)} TEXT")
-    if approval.may_answer:
+    if approval.may_decide:
         note(f"answer with: {answer_command_text(approval)}")
     elif approval.status == "waiting" and not approval.may_reply:
         note(f"you cannot answer it: {escape_invisible(approval.why_not or 'you are not an approver')}")
@@ -61,7 +61,7 @@ def _rows(approval: ApprovalDetails) -> Iterator[tuple[str, list[str]]]:
     if approval.status == "waiting":
         yield "form", [_field_text(name, field) for name, field in approval.form.items()]
         yield "choices", [", ".join(approval.choices or DEFAULT_CHOICES)]
-    for entry in approval.talk:
+    for entry in approval.activity:
         what = _CONVERSATION_PHRASES.get(entry["kind"], "{by}").format(by=entry["by"], to=entry["to"])
         yield (
             "said",

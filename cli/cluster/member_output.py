@@ -55,7 +55,7 @@ def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ..
 
 def detail_text(member: Member) -> str:
     """Return the DETAIL cell, including when a draining node is expected to be empty."""
-    empty = member.expected_empty
+    empty = member.drain_eta
     expected = f"expected to be empty {range_text(empty.earliest, empty.latest)}" if empty else ""
     return "; ".join(filter(None, (member.detail, expected)))
 
@@ -68,7 +68,7 @@ def rows_with_capabilities(
     rows = zip(members, member_rows(members, here), strict=True)
     columns = [*MEMBER_COLUMNS[:at], "SANDBOX", "RESERVED", *MEMBER_COLUMNS[at:]]
     return columns, [
-        (*row[:at], words[member.has_walls], reserved_text(member), *row[at:]) for member, row in rows
+        (*row[:at], words[member.has_sandbox], reserved_text(member), *row[at:]) for member, row in rows
     ]
 
 
@@ -88,8 +88,8 @@ def missing_sandbox_lines(members: Sequence[Member]) -> list[str]:
     short = short_ids([member.id for member in members])
     by_reason: dict[str, list[str]] = {}
     for member in members:
-        if member.has_walls is False and member.slots:
-            by_reason.setdefault(member.why_no_walls, []).append(short[member.id])
+        if member.has_sandbox is False and member.slots:
+            by_reason.setdefault(member.no_sandbox_reason, []).append(short[member.id])
     return [
         f"no sandbox on {', '.join(ids[:5])}{f' and {len(ids) - 5} more' if len(ids) > 5 else ''}: {reason}"
         for reason, ids in by_reason.items()
@@ -116,7 +116,7 @@ def limits_lines(members: Sequence[Member]) -> list[str]:
     by_why: dict[str, list[str]] = {}
     for member in members:
         if member.limits is not None:
-            by_why.setdefault(one_line(member.why_watched), []).append(short[member.id])
+            by_why.setdefault(one_line(member.no_kernel_limits_reason), []).append(short[member.id])
     return [
         f"enforced by polling on {abbreviate_list(ids)}: {why}"
         if why

@@ -233,7 +233,7 @@ async def _measure_clock_offset(
             received_at = time.time()
     except (ClientError, ValueError) as error:
         return member.id, str(error)
-    if response.answered_by != member.id:
+    if response.served_by != member.id:
         return member.id, f"{member.api_address} leads to a different node from this machine"
     statuses[member.id] = status
     return member.id, datetime.fromisoformat(response.time).timestamp() - (sent_at + received_at) / 2
@@ -337,7 +337,7 @@ def _unknown(check: str) -> HealthFinding:
 
 def _check_leader(cluster: Cluster, advice: str) -> HealthFinding:
     if cluster.leader_id is None:
-        seen = f"{cluster.answered_by or 'the node'} sees {cluster.voters_live} of {cluster.voters} voters"
+        seen = f"{cluster.served_by or 'the node'} sees {cluster.voters_live} of {cluster.voters} voters"
         return HealthFinding("leader", "fail", f"there is no leader; {seen}", advice)
     return HealthFinding("leader", "ok", f"{cluster.leader_id} is the leader in term {cluster.term}")
 
@@ -421,7 +421,7 @@ def _check_members(facts: HealthFacts) -> HealthFinding:
     here = (
         ""
         if _has_leader(facts) or facts.cluster is None
-        else f" (as {facts.cluster.answered_by or 'the node'} sees it)"
+        else f" (as {facts.cluster.served_by or 'the node'} sees it)"
     )
     if not unhealthy:
         on_the_way = [member for member in members if member.status == "joining" or member.draining]
@@ -648,7 +648,8 @@ def _check_clocks(facts: HealthFacts) -> HealthFinding:
 
 def _check_urgent_changes(facts: HealthFacts) -> HealthFinding:
     texts = [
-        f"{each.id} ({each.operation}, {each.thing}) by {each.by}: {each.urgent}; due by {local_time_text(each.until)}"
+        f"{each.id} ({each.operation}, {each.resource}) by {each.by}: {each.urgent}; "
+        f"due by {local_time_text(each.until)}"
         for each in facts.urgent
     ]
     return HealthFinding(

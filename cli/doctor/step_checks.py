@@ -85,9 +85,9 @@ def check_sandbox(
         return []
     lacking: dict[str, list[str]] = {}
     for member in up:
-        if not member.has_walls and member.why_no_walls:
-            lacking.setdefault(one_line(member.why_no_walls), []).append(member.id)
-    having = [member.id for member in up if member.has_walls]
+        if not member.has_sandbox and member.no_sandbox_reason:
+            lacking.setdefault(one_line(member.no_sandbox_reason), []).append(member.id)
+    having = [member.id for member in up if member.has_sandbox]
     text = "; ".join(
         [
             f"available on {abbreviate_list(having)}" if having else "not available on any node",

@@ -134,7 +134,7 @@ def fork(addresses: list[str], execution_id: str, arguments: ForkArguments, *, a
 
 def _warn_of_stale_results(forecast: ForkPreview) -> None:
     """Print a warning if the fork reuses results that were computed from a value that it changes."""
-    if stale := [each for each in forecast.kept if each.stale]:
+    if stale := [each for each in forecast.reused if each.stale]:
         values = abbreviate_list(dict.fromkeys(name for each in stale for name in each.stale))
         steps = abbreviate_list(each.step + "".join(f"[{index}]" for index in each.path) for each in stale)
         text = (

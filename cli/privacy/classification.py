@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
 
 import click
 
@@ -16,6 +15,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, yes_option
 from cli.privacy.erasure import run_scrub, scrub_text
 from cli.ui.output import note, one_line, out_console, print_json, print_table, report_result
+from thaiyyal._transport.decoding import encode
 from thaiyyal.api.privacy.classification import Classification, ReencryptionResult
 
 
@@ -104,7 +104,7 @@ def mark_command(
     else:
         classification = call_node(addresses, lambda client: client.classification.get(workflow))
     if as_json:
-        print_json(asdict(classification))
+        print_json(encode(classification))
         return
     _print_classification(classification)
     if is_given:
@@ -145,7 +145,7 @@ def reseal_command(workflow: str, dry_run: bool, yes: bool, addresses: list[str]
     """
 
     def on_page(so_far: ReencryptionResult) -> None:
-        note(f"{_executions(so_far.sealed + so_far.unchanged)} so far")
+        note(f"{_executions(so_far.encrypted + so_far.unchanged)} so far")
 
     def send(is_confirmed: bool) -> ReencryptionResult:
         return call_node(
@@ -161,7 +161,7 @@ def reseal_command(workflow: str, dry_run: bool, yes: bool, addresses: list[str]
     # Always scrub, because an earlier run may have been interrupted before its scrub.
     scrub = None if dry_run else call_node(addresses, run_scrub)
     if as_json:
-        print_json({**asdict(done), "scrub": scrub and asdict(scrub)})
+        print_json({**encode(done), "scrub": scrub and encode(scrub)})
     elif scrub is None:
         note("nothing was changed; re-encrypting deletes the log lines of these executions")
     else:
@@ -177,7 +177,7 @@ def reseal_command(workflow: str, dry_run: bool, yes: bool, addresses: list[str]
 
 def _reencryption_lines(done: ReencryptionResult, verb: str) -> Iterator[str]:
     yield (
-        f"{_executions(done.sealed)} {verb}"
+        f"{_executions(done.encrypted)} {verb}"
         + f", {done.unchanged:,} already had this classification" * bool(done.unchanged)
     )
     if done.past_time:

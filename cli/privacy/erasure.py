@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +32,7 @@ from cli.privacy.retention import class_command, format_counts, hold_command
 from cli.ui import wait_notices
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
+from thaiyyal._transport.decoding import encode
 from thaiyyal.api.privacy.erasure import Erasure, ErasureCounts, ErasurePreview, Scrub
 from thaiyyal.client import Client
 
@@ -78,7 +78,7 @@ def erase_command(
     if dry_run:
         preview = call_node(addresses, lambda client: client.erasure.preview(subject))
         if as_json:
-            print_json(asdict(preview))
+            print_json(encode(preview))
         else:
             _print_lines([*_preview_lines(preview), f"approvers see this subject as {preview.fingerprint}"])
         return
@@ -135,7 +135,7 @@ def list_command(
     )
     note_next_page(next_cursor)
     if as_json:
-        print_json({"items": list(map(asdict, found)), "cursor": next_cursor})
+        print_json({"items": list(map(encode, found)), "cursor": next_cursor})
         return
     if not found:
         note("no open erasures" if only_open else "no erasures")
@@ -144,7 +144,7 @@ def list_command(
         (
             each.id,
             _status(each),
-            age_text(each.asked_at),
+            age_text(each.requested_at),
             one_line(each.why),
             "; ".join(_waits(each)) or f"erased: {_counts(each.erased)}",
         )
@@ -180,7 +180,7 @@ def withdraw_command(erasure_id: str, addresses: list[str], as_json: bool) -> No
       thaiyyal-node privacy erasures withdraw ID
     """
     erasure = call_node(addresses, lambda client: client.erasure.withdraw(erasure_id))
-    report_result(f"{erasure.id} is withdrawn", asdict(erasure), as_json=as_json)
+    report_result(f"{erasure.id} is withdrawn", encode(erasure), as_json=as_json)
 
 
 @erasures_command.command("expedite")
@@ -200,7 +200,7 @@ def expedite_command(erasure_id: str, yes: bool, addresses: list[str], as_json: 
         f"Terminate the executions that {erasure_id} is waiting for, and permanently erase their data?", yes
     )
     erasure = call_node(addresses, lambda client: client.erasure.expedite(erasure_id))
-    report_result(f"{erasure.id} no longer waits for executions", asdict(erasure), as_json=as_json)
+    report_result(f"{erasure.id} no longer waits for executions", encode(erasure), as_json=as_json)
 
 
 @erasures_command.command("receipt")
@@ -271,7 +271,7 @@ def scrub_command(addresses: list[str], as_json: bool) -> None:
       thaiyyal-node privacy scrub
     """
     last = call_node(addresses, run_scrub)
-    report_result(scrub_text(last), asdict(last), as_json=as_json)
+    report_result(scrub_text(last), encode(last), as_json=as_json)
     if last.waits_for:
         sys.exit(exits.WAITS)
 
@@ -312,10 +312,10 @@ def _needs_manual_action(found: Erasure | Scrub) -> bool:
 
 def _show(erasure: Erasure, *, as_json: bool) -> None:
     if as_json:
-        print_json(asdict(erasure))
+        print_json(encode(erasure))
         return
     lines = [
-        f"{erasure.id} is {_status(erasure)}: {erasure.why} ({erasure.by}, {age_text(erasure.asked_at)})"
+        f"{erasure.id} is {_status(erasure)}: {erasure.why} ({erasure.by}, {age_text(erasure.requested_at)})"
     ]
     lines += _count_lines(
         "erased" if erasure.erased_at or erasure.ended_at else "erased so far", erasure.erased
@@ -345,8 +345,10 @@ def _preview_lines(preview: ErasurePreview) -> list[str]:
         lines.append(
             f"live: {format_counts((preview.live, 'execution'))}; the erasure waits for them, or --now terminates them"
         )
-    if preview.held:
-        lines.append(f"under legal hold: {preview.held:,} of them, by {', '.join(preview.holds)}")
+    if preview.on_legal_hold:
+        lines.append(
+            f"under legal hold: {preview.on_legal_hold:,} of them, by {', '.join(preview.legal_holds)}"
+        )
     if preview.shared:
         lines.append(
             f"shared with other data subjects, whose data in them is also erased (--shared): {preview.found.shared:,}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from typing import Final
 
 import click
@@ -14,6 +13,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, cursor_option, json_option, node_option, yes_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
+from thaiyyal._transport.decoding import encode
 from thaiyyal.api.privacy.erasure import DataClass, LegalHold
 
 _AS_HISTORY: Final = "history"
@@ -38,10 +38,10 @@ def list_classes(addresses: list[str], as_json: bool) -> None:
     """
     classes = call_node(addresses, lambda client: client.erasure.classes())
     if as_json:
-        print_json({"items": list(map(asdict, classes))})
+        print_json({"items": list(map(encode, classes))})
         return
     rows = [
-        (each.name, _retention_text(each.keep_s), _visibility_text(each), one_line(each.about))
+        (each.name, _retention_text(each.retention_s), _visibility_text(each), one_line(each.about))
         for each in classes
     ]
     print_table(("CLASS", "RETAINED", "YOU SEE", "DESCRIPTION"), rows)
@@ -85,7 +85,7 @@ def put_class(
     given_s = None if keep in (None, _AS_HISTORY) else DurationParam(36_500).convert(keep, None, None)
     known = {each.name: each for each in call_node(addresses, lambda client: client.erasure.classes())}
     before = known.get(name, DataClass(name, "", None, False, False, False))
-    keep_s = before.keep_s if keep is None else given_s
+    keep_s = before.retention_s if keep is None else given_s
     if dry_run:
         executions, values = call_node(
             addresses, lambda client: client.erasure.would_expire(name, retention_s=keep_s)
@@ -110,7 +110,9 @@ def put_class(
     saved = with_consent(send, yes)
     reason = ", and reading it requires a reason" if saved.needs_reason else ""
     report_result(
-        f"{saved.name} is retained {_retention_text(saved.keep_s)}{reason}", asdict(saved), as_json=as_json
+        f"{saved.name} is retained {_retention_text(saved.retention_s)}{reason}",
+        encode(saved),
+        as_json=as_json,
     )
 
 
@@ -157,7 +159,7 @@ def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bo
     )
     note_next_page(next_cursor)
     if as_json:
-        print_json({"items": list(map(asdict, holds)), "cursor": next_cursor})
+        print_json({"items": list(map(encode, holds)), "cursor": next_cursor})
         return
     if not holds:
         note(
@@ -202,7 +204,7 @@ def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: s
         f"the legal hold {hold.name} covers {_hold_target_text(hold)}; "
         f"release it with: thaiyyal-node privacy legal-holds delete {hold.name}"
     )
-    report_result(text, asdict(hold), as_json=as_json)
+    report_result(text, encode(hold), as_json=as_json)
 
 
 @hold_command.command("delete")

@@ -276,7 +276,7 @@ def _warn_about_staged_version(addresses: list[str], id: str, live: int) -> None
     newest = call_node(addresses, lambda client: client.get_workflow(id)).newest_version or live
     if (
         newest > live
-        and not call_node(addresses, lambda client: client.get_workflow(f"{id}@{newest}")).turned_back
+        and not call_node(addresses, lambda client: client.get_workflow(f"{id}@{newest}")).rolled_back
     ):
         text = f"version {newest} is not live, so this update omits its changes"
         note(f"warning: {text}; to include them, first run: thaiyyal-node workflows release {id}@{newest}")

@@ -123,7 +123,7 @@ def state_text(found: MessageTriggerStatus | Partition) -> str:
 
 def throughput_text(found: MessageTriggerStatus | Partition) -> str:
     """Describe any blocker, the rate and the lag, such as `12.5 messages/s, 300 behind`."""
-    behind = "" if found.behind is None else f", {found.behind:,} behind"
+    behind = "" if found.lag is None else f", {found.lag:,} behind"
     return (f"{found.why}; " if found.why else "") + f"{found.rate_per_s:g} messages/s{behind}"
 
 
@@ -146,7 +146,7 @@ def trigger_lines(trigger: MessageTriggerStatus) -> list[str]:
     for each in trigger.partitions[:_PARTITIONS_SHOWN]:
         texts = [f"on {each.node}" if each.node else "", f"position {each.position}" if each.position else ""]
         if len(trigger.partitions) > 1:
-            texts += [state_text(each), f"{each.behind:,} behind" if each.behind else ""]
+            texts += [state_text(each), f"{each.lag:,} behind" if each.lag else ""]
         if text := ", ".join(filter(None, texts)):
             lines.append(f"partition {each.name}: {text}" if each.name else text)
     if len(trigger.partitions) > _PARTITIONS_SHOWN:

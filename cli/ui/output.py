@@ -418,7 +418,7 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
         version = f" version {execution.workflow_version}" if execution.workflow_version else ""
         label = f" ({execution.workflow_label})" if execution.workflow_label else ""
         console.print(f"workflow  {execution.workflow_id}{version}{label}")
-    if (end := execution.expected_end) is not None:
+    if (end := execution.eta) is not None:
         console.print(f"expected_end {range_text(end.earliest, end.latest)}")
     if (waited_s := execution.waited_for_regions_s) is not None:
         console.print(f"waited    {waited_s:.3f} s for other regions")

@@ -68,11 +68,11 @@ def _class_lines(flows: list[tuple[str, DataFlow]], name: str) -> Iterator[str]:
     sources += [
         f"step {id}"
         for id, step, inner in steps
-        if name in step.brings and not (inner and name in inner.classes)
+        if name in step.introduces and not (inner and name in inner.classes)
     ]
     results = [id for id, step, _ in steps if name in step.classes]
     results += ["the shared state"] * any(name in flow.state for _, flow in flows)
-    ends = [id for id, step, _ in steps if step.lets_go and name in step.seen]
+    ends = [id for id, step, _ in steps if step.declassifies and name in step.seen]
     for label, names in (("comes from", sources), ("appears in", results), ("removed by", ends)):
         if names:
             yield f"  {label:<12}{', '.join(names)}"

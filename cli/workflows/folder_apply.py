@@ -141,7 +141,7 @@ class PlanApplier:
             ("live", "live")
             if is_live
             else ("turned_back", "rolled back")
-            if version.turned_back
+            if version.rolled_back
             else ("held", "staged")
         )
         self._results[item.id] = {"result": result, "registered_version": version.version}

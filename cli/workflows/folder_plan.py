@@ -341,7 +341,7 @@ async def _compare(
         return
     item.state, item.action = "changed", "register"
     known = await _matching_version(client, current, file.tree) if item.changes else current
-    if known is not None and known.turned_back:
+    if known is not None and known.rolled_back:
         item.state, item.action = "turned_back", "none"
         item.detail = (
             f"the file is version {known.version}; fix or revert the file, or release that version again: "
@@ -387,7 +387,7 @@ async def _matching_version(client: Client, current: Workflow, tree: Tree) -> Wo
     async for each in iterate_pages(
         lambda limit, cursor: client.list_workflow_versions(current.id, limit=100, before=cursor)
     ):
-        if each.version != current.version and (each.turned_back or each.version in special):
+        if each.version != current.version and (each.rolled_back or each.version in special):
             whole = await client.get_workflow(current.id, version=each.version)
             if not diff_definitions(payload_tree(whole.payload), tree):
                 return whole

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import asdict
 from typing import Final
 
 import click
@@ -14,6 +13,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table
+from thaiyyal._transport.decoding import encode
 from thaiyyal.api.workflows.migrations import Migration
 from thaiyyal.client import Client
 
@@ -166,7 +166,7 @@ def _counts(migration: Migration) -> str:
         more = {
             "refused": migration.refused,
             "already ended": migration.ended,
-            "waiting for a step": migration.held,
+            "waiting for a step": migration.waiting,
         }
     moved = "can move" if migration.status == "dry_run" else "moved"
     rest = "".join(f", {count:,} {what}" for what, count in more.items() if count)
@@ -175,7 +175,7 @@ def _counts(migration: Migration) -> str:
 
 def _print(migration: Migration, *, as_json: bool) -> None:
     if as_json:
-        print_json(asdict(migration))
+        print_json(encode(migration))
         return
     if not migration.total:
         which = f"has version {migration.from_version}" if migration.from_version else "is left to move"
@@ -196,13 +196,13 @@ def _print(migration: Migration, *, as_json: bool) -> None:
         click.echo(f"{'':9}{' '.join(group.executions[:2])}{' …' if group.count > 2 else ''}")
     if migration.status == "running":
         note(_how_to_stop(migration))
-    elif migration.held:
-        note(f"{migration.held:,} with a running step, to be checked again when that step ends")
+    elif migration.waiting:
+        note(f"{migration.waiting:,} with a running step, to be checked again when that step ends")
 
 
 def _print_all(workflow_id: str, migrations: tuple[Migration, ...], *, as_json: bool) -> None:
     if as_json:
-        print_json({"migrations": [asdict(each) for each in migrations]})
+        print_json({"migrations": [encode(each) for each in migrations]})
     elif not migrations:
         note(f"{workflow_id} has no migrations")
     else:

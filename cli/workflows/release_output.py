@@ -100,7 +100,7 @@ def _time_left(release: Release) -> str:
 
 def _version_stats_text(side: CanaryStatistics) -> str:
     earlier = f" ({side.earlier} from before the release)" if side.earlier else ""
-    running = f", {side.under_way} running" if side.under_way else ""
+    running = f", {side.running} running" if side.running else ""
     low, high = side.interval
-    interval = f" ({low * 100:.1f} to {high * 100:.1f} %)" if side.judged else ""
-    return f"version {side.version}: {side.judged} evaluated{earlier}{running}, {side.bad} bad{interval}"
+    interval = f" ({low * 100:.1f} to {high * 100:.1f} %)" if side.analyzed else ""
+    return f"version {side.version}: {side.analyzed} evaluated{earlier}{running}, {side.bad} bad{interval}"

@@ -191,7 +191,7 @@ def optimizer_scene(data: Path) -> Iterator[Scene]:
         client.register_workflow(suggestion_scene.order(), workflow_id="order")
         suggestion_scene.start(client, "order", orders)
         suggestion_scene.wait_for_rows(client, len(orders))
-        found = client.optimizing.look("order")["suggestions"]
+        found = client.optimizer.analyze("order")["suggestions"]
         number = next(each["number"] for each in found if each["kind"] == "timeouts")
         yield Scene(cluster.leader().address, {"number": str(number)})
 

@@ -19,7 +19,9 @@ from tests.support.rigs.regions_rig import LabRefused, Network, enter, network
 from thaiyyal import Unreachable
 from thaiyyal._transport.connection import ClusterConnection, RetrySettings
 
-HASTY = RetrySettings(late_s=0.05, connect_timeout_s=1.0, answer_timeout_s=600.0, attempts_max=2)
+HASTY = RetrySettings(
+    liveness_check_after_s=0.05, connect_timeout_s=1.0, response_timeout_s=600.0, attempts_max=2
+)
 """Settings with a single retry, which therefore has to reach a live host. A slow response never times out."""
 
 
@@ -119,7 +121,7 @@ async def test_a_host_that_is_only_slow_is_waited_for(net: Network) -> None:
 async def test_the_client_waits_for_the_response_without_regions_or_if_it_cannot_retry(
     net: Network, region: bool, repeatable: bool
 ) -> None:
-    retry = RetrySettings(late_s=0.01, connect_timeout_s=0.2, attempts_max=2)
+    retry = RetrySettings(liveness_check_after_s=0.01, connect_timeout_s=0.2, attempts_max=2)
     async with served(net, region=region, retry=retry) as (hosts, connection):
         await connection.call("POST", "/", key="before")
         net.power([1], on=False)
@@ -129,7 +131,9 @@ async def test_the_client_waits_for_the_response_without_regions_or_if_it_cannot
 
 
 async def test_a_call_fails_when_all_hosts_are_silent(net: Network) -> None:
-    retry = RetrySettings(late_s=0.01, connect_timeout_s=0.2, answer_timeout_s=600.0, attempts_max=2)
+    retry = RetrySettings(
+        liveness_check_after_s=0.01, connect_timeout_s=0.2, response_timeout_s=600.0, attempts_max=2
+    )
     async with served(net, retry=retry) as (hosts, connection), asyncio.timeout(60):
         await connection.call("POST", "/", key="before")
         net.power(net.hosts, on=False)

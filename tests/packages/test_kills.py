@@ -140,7 +140,7 @@ def wait_for(
     def look() -> Any:
         seen = client.schedules.get(name).trigger
         assert seen.messages >= count, str(seen)
-        assert behind in (None, seen.behind), str(seen)
+        assert behind in (None, seen.lag), str(seen)
         assert any(each.node for each in seen.partitions), str(seen)
         return seen
 

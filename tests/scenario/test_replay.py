@@ -78,7 +78,7 @@ def examples(services: Services, tmp_path_factory: pytest.TempPathFactory) -> di
         client.dead_letters.redrive(client.dead_letters.list(workflow="webhooks")[0][0].id)
         for id in ids.values():
             assert client.wait(id, timeout_s=60).status == "completed"
-        return {name: unpack_bundle(client.bundle(id, values=["*"])) for name, id in ids.items()}
+        return {name: unpack_bundle(client.debug_bundle(id, values=["*"])) for name, id in ids.items()}
 
 
 def assert_replays_alike(reading: BundleRecordingReader, step_types, about: object) -> None:

@@ -169,7 +169,9 @@ def canary_and_migration(node, client, moved):
 @check
 def trusted_documents(node, client, stored):
     with SyncClient(node.address, token=stored["token"]) as limited:
-        assert limited.graphql(document_id=stored["document"]).whole() == {"whoAmI": {"role": "VIEWER"}}
+        assert limited.graphql(document_id=stored["document"]).data_or_raise() == {
+            "whoAmI": {"role": "VIEWER"}
+        }
         with pytest.raises(ApiError) as refused:
             limited.graphql("{ __typename }")
         assert refused.value.code == "forbidden"
@@ -189,7 +191,7 @@ def analytics(node, client, stored):
     wait_for_rows(node, COUNT_STEPS, [[3, 3]])
     wait_for_rows(node, "SELECT step FROM steps WHERE workflow = 'log/packing'", [["pack"]])
     assert client.analytics.query("q")["sql"] == stored["sql"]
-    assert client.analytics.goal("quick")["standing"]["met"] == 3
+    assert client.analytics.slo("quick")["standing"]["met"] == 3
     _assert_same_responses(Person(node), stored["responses"])
     client.run(workflow_id="quick")
     occupied = "SELECT count(*) - count(lost), sum(occupied['slots']) > 0 FROM steps WHERE workflow = 'quick'"
@@ -247,7 +249,7 @@ def catalogue(node, client, stored):
     [card] = client.templates.search("greet", catalogue="team")["templates"]
     assert card["hash"] == stored["hash"]
     assert client.templates.get("team/greeting")["workflow"] == stored["workflow"]
-    assert client.templates.trial("team/greeting")["passed"]
+    assert client.templates.test("team/greeting")["passed"]
     assert client.templates.origin("made")["state"] == "current"
     values_of(stored["template"]["workflow.json"], "line")["times"] = 2
     client.catalogues.refresh("team", files=catalogue_files(stored["template"]))
@@ -257,8 +259,8 @@ def catalogue(node, client, stored):
 
 @check
 def breakpoints(node, client, stored):
-    assert client.breakpoints.get(stored["breakpoint"]).held
-    client.breakpoints.go_on(stored["execution"])
+    assert client.breakpoints.get(stored["breakpoint"]).paused
+    client.breakpoints.resume(stored["execution"])
     assert output_of(client, stored["execution"]) == 17
 
 
@@ -269,7 +271,7 @@ def suggestions(node, client, stored):
             (each["number"], each["kind"], each["changes"], each["state"]) for each in view["suggestions"]
         ]
 
-    assert summary(client.optimizing.suggestions("even")) == summary(stored) != []
+    assert summary(client.optimizer.suggestions("even")) == summary(stored) != []
     assert client.releases.labels("even").release.status == "running"
 
 

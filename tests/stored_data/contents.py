@@ -217,7 +217,7 @@ def analytics(node, client):
     """Store rows that only the analytics tables retain, then restart the node with the default retention."""
     client.register_workflow(QUICK, workflow_id="quick")
     client.analytics.put_query("q", COUNT_STEPS)
-    client.analytics.put_goal("quick", share=0.9)
+    client.analytics.put_slo("quick", share=0.9)
     node.request("PUT", "/v1/analytics/dashboards/week", {"panels": [{"title": "Steps", "query": "q"}]})
     urlopen(Request(f"{node.address}/v1/analytics/logs/packing", EVENT_LOG, method="PUT")).close()
     for count in (1, 2, 3):
@@ -392,7 +392,7 @@ def canary_and_migration(node, client):
     client.register_workflow(workflow_returning(1), workflow_id="gone")
     client.delete_workflow("gone")
     client.register_workflow(workflow_returning(1), workflow_id="tax")
-    client.register_workflow(FAILS, workflow_id="tax", hold=True)
+    client.register_workflow(FAILS, workflow_id="tax", stage=True)
     client.releases.set_label("tax@2", "staging")
     for _ in range(10):
         client.run(workflow_id="tax")
@@ -476,7 +476,7 @@ def catalogue_files(template):
 def catalogue(node, client):
     client.catalogues.add("team", "flows", files=catalogue_files(greeting()))
     shown = client.templates.get("team/greeting")
-    own = client.templates.use("team/greeting", workflow_id="made", answers={"word": "Hi"})["workflow"]
+    own = client.templates.use("team/greeting", workflow_id="made", parameters={"word": "Hi"})["workflow"]
     values_of(own, "line")["mine"] = True
     client.register_workflow(own, workflow_id="made")
     return {"template": greeting(), "hash": shown["hash"], "workflow": shown["workflow"]}
@@ -488,7 +488,7 @@ def breakpoints(node, client):
     urlopen(f"{node.address}/v1/executions/{client.run(workflow_id='paused').id}/bundle").read()
     point = client.breakpoints.add("paused", "a", for_s=7200).id
     id = client.start(workflow_id="paused").id
-    eventually(lambda: client.breakpoints.get(point).held, what="a paused step")
+    eventually(lambda: client.breakpoints.get(point).paused, what="a paused step")
     return {"breakpoint": point, "execution": id}
 
 
@@ -499,12 +499,14 @@ def suggestions(node, client):
     client.register_workflow(workflow, workflow_id="even")
     client.batch([Start(workflow_id="even", inputs={"n": n}) for n in range(60)], wait_s=60)
     [found] = eventually(
-        lambda: [each for each in client.optimizing.look("even")["suggestions"] if "`odd`" in each["title"]],
+        lambda: [
+            each for each in client.optimizer.analyze("even")["suggestions"] if "`odd`" in each["title"]
+        ],
         what="a suggestion",
         every_s=2,
     )
-    client.optimizing.try_out("even", [found["number"]], steps=[10, 50], every_s=86_400, min=10)
-    return client.optimizing.suggestions("even")
+    client.optimizer.start_experiment("even", [found["number"]], steps=[10, 50], every_s=86_400, min=10)
+    return client.optimizer.suggestions("even")
 
 
 @since(20)

@@ -7,13 +7,11 @@ from collections.abc import Mapping, Sequence
 from types import EllipsisType
 from typing import Any, Never
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.access.control import AccessCalls, ApiToken, Role, TrustedDocument
 from thaiyyal.api.access.signing import SigningKey
 
 
-@with_old_names("AccessCalls")
 class SyncAccess(BlockingCalls):
     """The blocking version of `AccessCalls`. Callbacks run in the thread of the client."""
 

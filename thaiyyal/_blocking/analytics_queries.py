@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Never, Unpack
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._blocking.analytics_files import SyncAnalyticsFiles
 from thaiyyal.api.analytics.queries import (
     Analytics,
@@ -16,7 +15,6 @@ from thaiyyal.api.analytics.queries import (
 )
 
 
-@with_old_names("Analytics")
 class SyncAnalytics(SyncAnalyticsFiles):
     """The blocking version of `Analytics`. Callbacks run in the thread of the client."""
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal._transport.paging import Listing
 from thaiyyal.api.approvals.decisions import (
@@ -20,7 +19,6 @@ from thaiyyal.api.approvals.details import (
 from thaiyyal.models import Execution
 
 
-@with_old_names("ApprovalCalls")
 class SyncApprovals(BlockingCalls):
     """The blocking version of `ApprovalCalls`. Callbacks run in the thread of the client."""
 

@@ -7,12 +7,10 @@ from collections.abc import Iterable, Mapping
 from datetime import date
 from typing import Never
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.audit.compliance import ComplianceCalls, Document, OnProgress
 
 
-@with_old_names("ComplianceCalls")
 class SyncCompliance(BlockingCalls):
     """The blocking version of `ComplianceCalls`. Callbacks run in the thread of the client."""
 

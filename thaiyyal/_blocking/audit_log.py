@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Never
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal._client.sub_apis import sync_sub_api
 from thaiyyal.api.audit.log import AuditCalls, Record
@@ -16,7 +15,6 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.audit_streams import SyncStreams
 
 
-@with_old_names("AuditCalls")
 class SyncAudit(BlockingCalls):
     """The blocking version of `AuditCalls`. Callbacks run in the thread of the client."""
 

@@ -9,7 +9,6 @@ from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Never, Unpack, cast, overload
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.async_client import _UNSET, Client
 from thaiyyal._client.blocking import BlockingClient
 from thaiyyal._client.sub_apis import sync_sub_api
@@ -75,7 +74,6 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.workflows_releases import SyncReleases
 
 
-@with_old_names("Client")
 class SyncClient(BlockingClient):
     """The blocking client, for programs without asyncio. Use it in a `with` block, or call `close()`.
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Literal
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.cluster import (
     Cluster,
@@ -21,7 +20,6 @@ from thaiyyal.api.cluster import (
 )
 
 
-@with_old_names("ClusterCalls")
 class SyncCluster(BlockingCalls):
     """The blocking version of `ClusterCalls`. Callbacks run in the thread of the client."""
 

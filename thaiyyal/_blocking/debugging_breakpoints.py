@@ -6,13 +6,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Never
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.debugging.breakpoints import _UNSET, Breakpoint, BreakpointCalls
 from thaiyyal.models import Execution
 
 
-@with_old_names("BreakpointCalls")
 class SyncBreakpoints(BlockingCalls):
     """The blocking version of `BreakpointCalls`. Callbacks run in the thread of the client."""
 

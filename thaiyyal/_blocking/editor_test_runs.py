@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Never, Unpack
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.editor.test_runs import (
     ExpressionResult,
@@ -20,7 +19,6 @@ from thaiyyal.api.executions.starts import Payload
 from thaiyyal.models import Execution
 
 
-@with_old_names("TestRunCalls")
 class SyncTestRuns(BlockingCalls):
     """The blocking version of `TestRunCalls`. Callbacks run in the thread of the client."""
 

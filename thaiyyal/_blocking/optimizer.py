@@ -6,14 +6,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Never, Unpack
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.api.executions.starts import Payload
 from thaiyyal.api.optimizer import ExperimentOptions, OptimizerCalls
 
 
-@with_old_names("OptimizerCalls")
 class SyncOptimizer(BlockingCalls):
     """The blocking version of `OptimizerCalls`. Callbacks run in the thread of the client."""
 

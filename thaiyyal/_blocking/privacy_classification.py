@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.privacy.classification import (
     Classification,
@@ -17,7 +16,6 @@ from thaiyyal.api.privacy.classification import (
 from thaiyyal.api.workflows.names import VersionPin
 
 
-@with_old_names("ClassificationCalls")
 class SyncClassification(BlockingCalls):
     """The blocking version of `ClassificationCalls`. Callbacks run in the thread of the client."""
 

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.privacy.erasure import (
     DataClass,
@@ -15,7 +14,6 @@ from thaiyyal.api.privacy.erasure import (
 )
 
 
-@with_old_names("ErasureCalls")
 class SyncErasure(BlockingCalls):
     """The blocking version of `ErasureCalls`. Callbacks run in the thread of the client."""
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Unpack
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.templates.calls import (
     JsonObject,
@@ -17,7 +16,6 @@ from thaiyyal.api.templates.calls import (
 )
 
 
-@with_old_names("TemplateCalls")
 class SyncTemplates(BlockingCalls):
     """The blocking version of `TemplateCalls`. Callbacks run in the thread of the client."""
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Never
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal._transport.paging import Listing
 from thaiyyal.api.triggers.message_triggers import DryRunStart
@@ -23,7 +22,6 @@ from thaiyyal.api.triggers.schedules import (
 from thaiyyal.models import Execution
 
 
-@with_old_names("ScheduleCalls")
 class SyncSchedules(BlockingCalls):
     """The blocking version of `ScheduleCalls`. Callbacks run in the thread of the client."""
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Never
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.executions.starts import Payload
 from thaiyyal.api.workflows.names import LIVE, VersionPin
@@ -19,7 +18,6 @@ from thaiyyal.api.workflows.releases import (
 from thaiyyal.models import Compatibility
 
 
-@with_old_names("ReleaseCalls")
 class SyncReleases(BlockingCalls):
     """The blocking version of `ReleaseCalls`. Callbacks run in the thread of the client."""
 

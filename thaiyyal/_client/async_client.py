@@ -15,7 +15,6 @@ from urllib.parse import quote
 
 import aiohttp
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.sub_apis import sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.consent import consent
@@ -106,7 +105,6 @@ _FINAL_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status
 _UNSET: Final = object()
 
 
-@with_old_names("Client")
 class Client:
     """The async client. It owns a connection pool, so use it with `async with`, or call `close()`."""
 
@@ -720,12 +718,7 @@ class Client:
         if step or path:
             body |= {"step": step, "path": list(path)}
         elif require_path:
-            try:
-                strict = {**body, "require_path": True}
-                return parse_execution(await self._connection.call("POST", url, body=strict, key=key))
-            except ApiError as error:  # nodes before version 0.23 reject the field
-                if error.code != "unknown_field":
-                    raise
+            body["require_path"] = True
         return parse_execution(await self._connection.call("POST", url, body=body, key=key))
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:

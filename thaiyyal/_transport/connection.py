@@ -25,7 +25,6 @@ from typing import Any, Final, NamedTuple
 
 import aiohttp
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._backoff import backoff_s
 from thaiyyal._transport.aborted_uploads import UploadAbortingResponse
 from thaiyyal._transport.credentials import is_loopback_host
@@ -53,7 +52,6 @@ _HOPS_MAX: Final = 2
 _REASON_NEEDED: Final = b", reason needed]"  # the end of a mask that passing `why` would lift
 
 
-@with_old_names("RetrySettings")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetrySettings:
     """The retry settings of the client. Retries stop at whichever limit is reached first."""

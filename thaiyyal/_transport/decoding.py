@@ -30,6 +30,18 @@ def decode_all[T](kind: type[T], items: Iterable[Mapping[str, Any]]) -> tuple[T,
     return tuple(decode(kind, item) for item in items)
 
 
+def encode(value: Any) -> Any:
+    """Convert a result to plain data like `dataclasses.asdict`, but name each field by its JSON key."""
+    if is_dataclass(value):
+        return {
+            each.metadata.get("json_key", each.name): encode(getattr(value, each.name))
+            for each in fields(value)
+        }
+    if isinstance(value, Mapping):
+        return {key: encode(each) for key, each in value.items()}
+    return list(map(encode, value)) if isinstance(value, list | tuple) else value
+
+
 def json_key(key: str) -> dict[str, Any]:
     """Return the metadata of a field that has another name in JSON."""
     return {"json_key": key}

@@ -46,7 +46,7 @@ def get_pages(
 
     async def fetch(cursor: object) -> Any:
         position = {} if cursor is None else {parameter: str(cursor)}
-        # Some routes have no cursor in earlier releases.
+        # Some routes have no cursor in release 0.23.0.
         return {field: None} | await connection.call("GET", path, query={**query, **position})
 
     return pages(fetch, field)

@@ -19,10 +19,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
-from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.decoding import decode, decode_all, json_key
 from thaiyyal._transport.paging import all_items
 from thaiyyal.api.backup import BackupSplitter
 from thaiyyal.models import ExpectedTime
@@ -58,17 +57,14 @@ class Cluster:
     tasks_running: int | None
     slots: int
     next: str
-    answered_by: str = ""
+    served_by: str = field(default="", metadata=json_key("answered_by"))
     time: str = ""
     feature_level: int = 1
     feature_level_max: int = 1
-    feature_level_held_by: Sequence[str] = ()
+    feature_level_limited_by: Sequence[str] = field(default=(), metadata=json_key("feature_level_held_by"))
     trust: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     members_draining: int = 0
-
-    served_by = RenamedField[str]()
-    feature_level_limited_by = RenamedField[Sequence[str]]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,24 +99,19 @@ class Member:
     certificate_expires_at: str | None = None
     clock_ahead_s: float | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    has_walls: bool | None = None
-    why_no_walls: str = ""
-    gone_by: str | None = None
+    has_sandbox: bool | None = field(default=None, metadata=json_key("has_walls"))
+    no_sandbox_reason: str = field(default="", metadata=json_key("why_no_walls"))
+    shutdown_at: str | None = field(default=None, metadata=json_key("gone_by"))
     limits: str | None = None
-    why_watched: str = ""
+    no_kernel_limits_reason: str = field(default="", metadata=json_key("why_watched"))
     offered: Mapping[str, float] | None = None
     reserved: Mapping[str, float] | None = None
-    expected_empty: ExpectedTime | None = None  # when a draining node's last task should end
+    # when a draining node's last task should end
+    drain_eta: ExpectedTime | None = field(default=None, metadata=json_key("expected_empty"))
     region: str = ""  # empty if not configured
     witness: bool = False  # votes but runs no tasks; its `role` is voter
     home: str = ""  # its preferred region for the leader
     needed_for_majority: bool = False  # it is draining, and must not be stopped yet
-
-    drain_eta = RenamedField[ExpectedTime | None]()
-    shutdown_at = RenamedField[str | None]()
-    has_sandbox = RenamedField[bool | None]()
-    no_sandbox_reason = RenamedField[str]()
-    no_kernel_limits_reason = RenamedField[str]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +188,6 @@ class PendingPeriod:
     until: str
 
 
-@with_old_names("ClusterCalls")
 class ClusterCalls:
     """The methods of `client.cluster`. Each can raise `ApiError` or `Unreachable`."""
 

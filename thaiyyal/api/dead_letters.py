@@ -61,12 +61,7 @@ class DeadLetter:
     inputs: Mapping[str, Any] | None = None
     item: Any = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    # A write of the step, of its loop or of its child may have taken effect. Release 0.22.0 reports this only
-    # through the error code.
-    in_doubt: bool = field(
-        default=False,
-        metadata=computed(lambda item: item.get("in_doubt", item["error"].get("code") == "outcome_unknown")),
-    )
+    in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
     writes: tuple[Write, ...] = ()  # only from `get`: in-doubt writes, and those that a redrive would send
     if_purged: str | None = (
         None  # the effect of a purge, if the step belongs to a compensation or to `finally`

@@ -13,7 +13,6 @@ from collections.abc import Sequence
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.analytics.queries import JsonObject, query_tables
 from thaiyyal.api.executions.starts import Payload, parse_payload
@@ -30,7 +29,6 @@ class ExperimentOptions(TypedDict, total=False):
     by_key: str | None
 
 
-@with_old_names("OptimizerCalls")
 class OptimizerCalls:
     """The methods of `client.optimizer`. Each can raise `ApiError` or `Unreachable`."""
 

@@ -17,9 +17,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import computed, decode
+from thaiyyal._transport.decoding import computed, decode, json_key
 from thaiyyal.errors import ApiError, ClientError, Unreachable
 
 _POLL_S: Final = 0.5
@@ -62,7 +61,7 @@ class Drill:
     region: str
     for_s: float
     phase: str
-    asked_at: str
+    requested_at: str = field(metadata=json_key("asked_at"))
     by: str = ""
     silent_at: str | None = None
     until: str | None = None
@@ -78,8 +77,6 @@ class Drill:
     not_as_before: tuple[str, ...] = ()
     detail: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-
-    requested_at = RenamedField[str]()
 
     @property
     def has_ended(self) -> bool:
@@ -129,14 +126,12 @@ class RegionsOverview:
     plans: tuple[str, ...]  # changes of voters and leader that wait for a stable cluster
     commit_ms: float | None
     drills: tuple[Drill, ...]  # newest first
-    answered_by: str = ""
-    answered_in: str = ""  # the region of the responding node
+    served_by: str = field(default="", metadata=json_key("answered_by"))
+    # the region of the responding node
+    served_in: str = field(default="", metadata=json_key("answered_in"))
     silent: bool = False  # the responding node is silenced by a drill
     time: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-
-    served_by = RenamedField[str]()
-    served_in = RenamedField[str]()
 
     @property
     def drill(self) -> Drill | None:

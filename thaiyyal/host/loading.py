@@ -8,6 +8,7 @@ from importlib import metadata
 from typing import Final
 
 from thaiyyal.host.missing_files import remember_deployed_files
+from thaiyyal.host.release_0_22 import provide_released_modules
 from thaiyyal.step_types import StepFailed
 
 ENTRY_POINTS: Final = "thaiyyal.steps"
@@ -40,6 +41,7 @@ def load_package(name: str, folder: str) -> dict[str, str]:
         )
     if name.startswith(("project-", "code-")):
         remember_deployed_files(folder, map(str, found.files or ()))
+    provide_released_modules(folder)
     for entry in entries:
         try:
             entry.load()

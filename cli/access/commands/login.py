@@ -49,8 +49,8 @@ def command(addresses: list[str], fresh: bool, as_json: bool) -> None:
 
 def _show(code: LoginCode, *, err: bool) -> None:
     click.echo(f"Open this URL in a browser, and enter the code {code.user_code}:", err=err)
-    click.echo(f"  {code.address}", err=err)
-    if code.address_with_code is not None:
+    click.echo(f"  {code.url}", err=err)
+    if code.url_with_code is not None:
         click.echo("Or open this URL, which includes the code:", err=err)
-        click.echo(f"  {code.address_with_code}", err=err)
+        click.echo(f"  {code.url_with_code}", err=err)
     note(f"waiting up to {code.expires_in_s / 60:.0f} min for you to log in")

@@ -156,14 +156,14 @@ async def _with_details(client: Client, decision: ChangeRequest) -> ChangeReques
 
 def _print_list(calls: Sequence[ChangeRequest], approvals: Sequence[Approval]) -> None:
     """Print change requests and approvals, starting with those that the caller can decide."""
-    rows = [(not each.may_agree, each.id, _call_text(each), each.at, _state(each)) for each in calls]
+    rows = [(not each.may_approve, each.id, _call_text(each), each.at, _state(each)) for each in calls]
     rows += [(False, each.details_id, _approval_text(each), each.at, _awaited(each)) for each in approvals]
     rows.sort(key=lambda row: row[0])
     print_table(
         ("ID", "ABOUT", "ASKED", "WAITS FOR"),
         [(id, what, age_text(at), state) for _, id, what, at, state in rows],
     )
-    if approvals and not any(each.may_agree for each in calls):
+    if approvals and not any(each.may_approve for each in calls):
         note(f"to read it: thaiyyal-node approvals show {shlex.quote(escape_invisible(rows[0][1]))}")
     elif not rows[0][0]:
         note(f"to approve it: thaiyyal-node approvals approve {rows[0][1]}")
@@ -195,7 +195,7 @@ def _state(decision: ChangeRequest) -> str:
         return f"{decision.by.removeprefix('jwt:')} to send it again"
     if decision.status != "waiting":
         return f"– ({decision.status})"
-    who = "you" if decision.may_agree else " and ".join(decision.waits_for)
+    who = "you" if decision.may_approve else " and ".join(decision.waits_for)
     return f"{who} (executed before approval)" if decision.urgent else who
 
 
@@ -267,7 +267,7 @@ def _print_decision(decision: ChangeRequest) -> None:
         )
     for line in change_request_diff(decision):
         console.print(Text(line, style=_COLOURS.get(line[:1], "")))
-    if decision.may_agree:
+    if decision.may_approve:
         note(f"to decide: thaiyyal-node approvals approve {decision.id} (or reject)")
     elif decision.status == "waiting":
         note(f"you cannot decide it: {one_line(decision.why_not or '')}")

@@ -92,8 +92,8 @@ def command(
             f"{member.id} at {member.address} is drained; stop it, and cancel the drain with --off after a "
             f"restart. Or remove it{leave_command_hint(member)}"
         )
-    elif member.gone_by is not None:
-        note(f"{member.id} at {member.address} is draining until {member.gone_by}: {_running(member)}; tasks that "
+    elif member.shutdown_at is not None:
+        note(f"{member.id} at {member.address} is draining until {member.shutdown_at}: {_running(member)}; tasks that "
              "cannot finish by then move to other nodes, except writes that have started")  # fmt: skip
     else:
         note(f"{member.id} at {member.address} is draining: {_running(member)}; to cancel: "
@@ -108,7 +108,7 @@ def _has_useful_detail(member: Member) -> bool:
 
 
 def _running(member: Member) -> str:
-    empty = member.expected_empty
+    empty = member.drain_eta
     expected = "" if empty is None else f" (expected to be empty {range_text(empty.earliest, empty.latest)})"
     return f"{member.running} tasks run{expected}"
 
@@ -127,7 +127,7 @@ async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Mem
     while not member.drained:
         if not member.draining:
             raise exits.Stop(f"the drain of {member.id} was cancelled", exits.NOT_OK)
-        state = member.running, vote_text(member), member.expected_empty is None
+        state = member.running, vote_text(member), member.drain_eta is None
         if state != reported:
             note(f"{member.id}: {_running(member)}, {vote_text(member)}")
             reported = state

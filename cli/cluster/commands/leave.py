@@ -38,8 +38,8 @@ def command(yes: bool, addresses: list[str], as_json: bool) -> None:
         return await client.cluster.view(), await client.cluster.members()
 
     cluster, members = call_node(addresses, request)
-    here = next((member for member in members if member.id == cluster.answered_by), None)
-    who = f"{cluster.answered_by}{f' at {here.address}' if here is not None else ''}"
+    here = next((member for member in members if member.id == cluster.served_by), None)
+    who = f"{cluster.served_by}{f' at {here.address}' if here is not None else ''}"
     if len(members) == 1:
         raise exits.Stop(
             f"{who} is the only member, so it cannot leave; stop the process instead",

@@ -57,11 +57,11 @@ def command(addresses: list[str], as_json: bool) -> None:
         return
     # Scripts rely on the column positions.
     at = MEMBER_COLUMNS.index("QUEUES") if sys.stdout.isatty() else len(MEMBER_COLUMNS)
-    columns, rows = rows_with_capabilities(members, cluster.answered_by, at=at)
+    columns, rows = rows_with_capabilities(members, cluster.served_by, at=at)
     at = columns.index("VOTE") if sys.stdout.isatty() else len(columns)
     print_table(*with_regions(members, columns, rows, at=at), drops=("SANDBOX", "RESERVED", *MEMBER_DROPS))
     if cluster.leader_id is None:
-        note(f"there is no leader, so this is the view of {cluster.answered_by or 'the node'}")
+        note(f"there is no leader, so this is the view of {cluster.served_by or 'the node'}")
     for line in missing_sandbox_lines(members):
         note(one_line(line))
     for line in limits_lines(members):

@@ -122,7 +122,7 @@ def feature_level_line(cluster: Cluster) -> str:
     level, highest, behind = (
         cluster.feature_level,
         cluster.feature_level_max,
-        cluster.feature_level_held_by,
+        cluster.feature_level_limited_by,
     )
     if not behind and level >= highest:
         return ""

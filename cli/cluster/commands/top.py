@@ -145,7 +145,7 @@ def render_screen(before: ClusterReading | None, now: ClusterReading) -> Group:
                 style="bold red",
             )
         )
-    rows = member_rows(now.members, cluster.answered_by)
+    rows = member_rows(now.members, cluster.served_by)
     columns, rows = with_regions(now.members, MEMBER_COLUMNS, rows, at=MEMBER_COLUMNS.index("VOTE"))
     table = plain_table(columns, rows, width=out_console().width, drops=MEMBER_DROPS)
     return Group(*lines, Text(""), *_queues(now), table)

@@ -162,14 +162,14 @@ def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> Non
     ]
     rows += [
         ("", f"{each.execution_id}  {format_step(each.step, each.path)}  since {clock_text(each.since)}")
-        for each in point.held
+        for each in point.paused
     ]
     out_console().print(point.id, style="bold")
     for name, text in rows:
         click.echo(f"{name:<10}{escape_unprintable(text)}")
-    if point.held:
-        note(f"inspect one: thaiyyal-node debug inspect {point.held[0].execution_id}")
-        note(f"continue it: thaiyyal-node debug breakpoints continue {point.held[0].execution_id}")
+    if point.paused:
+        note(f"inspect one: thaiyyal-node debug inspect {point.paused[0].execution_id}")
+        note(f"continue it: thaiyyal-node debug breakpoints continue {point.paused[0].execution_id}")
 
 
 @command.command("extend")
@@ -288,17 +288,17 @@ def _print_breakpoint(point: Breakpoint, *, as_json: bool) -> None:
     click.echo(
         escape_unprintable(
             f"{point.id} pauses {point.workflow_id} before {point.step}{when}: "
-            f"at most {point.most} at once, until {clock_text(point.expires_at)}"
+            f"at most {point.paused_max} at once, until {clock_text(point.expires_at)}"
         )
     )
 
 
 def _paused_count(point: Breakpoint) -> int:
-    return len({each.execution_id for each in point.held})
+    return len({each.execution_id for each in point.paused})
 
 
 def _occupancy_text(point: Breakpoint) -> str:
-    return f"{_paused_count(point)} of {point.most}"
+    return f"{_paused_count(point)} of {point.paused_max}"
 
 
 def _condition(point: Breakpoint) -> str:

@@ -83,7 +83,7 @@ class BreakpointLeases:
             now = self._monotonic()
             if lease.id in known:
                 lease.problem = known[lease.id].problem or ""
-                for each in known[lease.id].held:
+                for each in known[lease.id].paused:
                     paused.setdefault(each, []).append(spec)
                 if now - lease.extended_at >= lease_s_max / 3:
                     await self._extend(lease, now)

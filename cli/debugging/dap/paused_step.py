@@ -74,7 +74,7 @@ class PausedStepThread:
         """Return the same scopes as in a replay. Raises client errors."""
         if frame not in self._scopes:
             snapshot = await self._state_at(frame)
-            got = {} if snapshot.step_values is None else snapshot.step_values.got
+            got = {} if snapshot.step_values is None else snapshot.step_values.inputs
             own = {"input": await self._client.fetch(got["input"])} if "input" in got else {}
             own |= {"item": snapshot.item, "index": frame.path[-1]} if frame.path else {}
             found = {
@@ -160,7 +160,7 @@ class PausedStepThread:
     async def _outer_frame(self, frame: LiveFrame) -> LiveFrame | None:
         snapshot = await self._state_at(frame)
         if frame.path:
-            rounds = [each for each in snapshot.rounds if each.path == frame.path]
+            rounds = [each for each in snapshot.iterations if each.path == frame.path]
             loop = min(rounds, key=lambda each: each.status != "running", default=None)
             if loop is None:
                 return None

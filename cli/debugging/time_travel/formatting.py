@@ -151,9 +151,9 @@ def stack_lines(stack: FunctionStack, width: int | None) -> list[str]:
 def step_lines(values: StepValues, width: int | None) -> list[str]:
     """Format a step's inputs and output."""
     edited = ", with an edited input" if values.edited else ""
-    rows = [("step", format_step(values.step, values.path) + edited), *_pairs("input", values.got, width)]
+    rows = [("step", format_step(values.step, values.path) + edited), *_pairs("input", values.inputs, width)]
     if values.has_result:
-        rows.append(("result", one_line_value(values.gave, width)))
+        rows.append(("result", one_line_value(values.result, width)))
     if values.error is not None:
         rows.append(("error", f"{values.error.get('message')} ({values.error.get('code')})"))
     if not values.has_result and values.error is None:
@@ -163,7 +163,7 @@ def step_lines(values: StepValues, width: int | None) -> list[str]:
 
 def pending_input_lines(values: StepValues, width: int | None) -> list[str]:
     """Format the inputs that a step would receive if it ran."""
-    got = _pairs("would get", values.got, width) or [("would get", "no input from other steps")]
+    got = _pairs("would get", values.inputs, width) or [("would get", "no input from other steps")]
     return _labelled([("step", format_step(values.step, values.path)), *got], width)
 
 
@@ -283,11 +283,11 @@ def _labelled(rows: Sequence[tuple[str, str]], width: int | None) -> list[str]:
 
 def _rounds(state: ExecutionSnapshot) -> Iterator[str]:
     loops: dict[str, Counter[str]] = {}
-    for each in state.rounds:
+    for each in state.iterations:
         loops.setdefault(format_step(each.step, each.path[:-1]), Counter())[each.status] += 1
     for loop, counts in loops.items():
         yield f"{loop}: {', '.join(f'{count} {status}' for status, count in counts.items())}"
-    if (more := state.raw.get("rounds_total", 0) - len(state.rounds)) > 0:
+    if (more := state.raw.get("rounds_total", 0) - len(state.iterations)) > 0:
         yield f"and {more:,} more"
 
 

@@ -230,7 +230,7 @@ def _start_drill(addresses: list[str], region: str, for_s: float, *, yes: bool) 
     else:  # The node will reject it with a reason, unless the state has just changed.
         confirm(f"Request a drill of {region}?", yes)
     drill = call_node(addresses, lambda client: client.regions.drill(region, for_s=for_s))
-    if view.answered_in == region:
+    if view.served_in == region:
         note("this command's node is disconnected too, so the report continues when it returns")
     return drill
 
@@ -238,7 +238,7 @@ def _start_drill(addresses: list[str], region: str, for_s: float, *, yes: bool) 
 async def _end_drill(client: Client, region: str) -> Drill:
     """End a drill. Fail early if the called node is silent, because it cannot reach a leader until the drill ends."""
     view = await client.regions.view()
-    if view.answered_in != region or not view.silent:
+    if view.served_in != region or not view.silent:
         return await client.regions.end_drill(region)
     try:
         members = await client.cluster.members()

@@ -203,14 +203,14 @@ def put_command(
             f"concurrently, remove `concurrency` from the output of `thaiyyal-node webhooks show {name}`, and pass "
             "that file to `webhooks set`"
         )
-    if schedule.address is not None:
+    if schedule.webhook_url is not None:
         is_signed = "signed" in schedule.definition["when"]
         note(
             "POST to this URL:"
             if is_signed
             else "POST to this URL; anyone who knows it can start the workflow:"
         )
-        click.echo(full_url(schedule.address, addresses))
+        click.echo(full_url(schedule.webhook_url, addresses))
 
 
 def _read(name: str, file: str) -> WorkflowSource:
@@ -336,8 +336,8 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
         note(f"last: {last}")
     if text := next_text(schedule.next):
         note(text)
-    if schedule.address is not None:
-        note(f"URL: {full_url(schedule.address, addresses)}")
+    if schedule.webhook_url is not None:
+        note(f"URL: {full_url(schedule.webhook_url, addresses)}")
     print_json(schedule.definition)
 
 
@@ -492,7 +492,7 @@ def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
     if as_json:
         print_json(schedule.raw)
     else:
-        click.echo(full_url(schedule.address or "", addresses))
+        click.echo(full_url(schedule.webhook_url or "", addresses))
 
 
 @command.command("run")

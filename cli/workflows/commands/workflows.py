@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import shlex
 from contextlib import suppress
-from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -52,6 +51,7 @@ from cli.workflows.migrations import migrate_command, migrations_command
 from cli.workflows.release_output import compatibility_lines, label_lines, release_lines, use_lines
 from node.language.loading.source import SourceInvalid, WorkflowSource, decode_text, read_source
 from node.language.versions.difference import diff_definitions
+from thaiyyal._transport.decoding import encode
 from thaiyyal.api.access.signing import reject_private_key, signature_text
 from thaiyyal.api.privacy.classification import DataFlow
 from thaiyyal.api.workflows.releases import VersionUsage
@@ -207,7 +207,7 @@ def _next_step_hint(workflow: Workflow) -> str:
         return f"its canary release is in progress; see: thaiyyal-node workflows labels {workflow.id}"
     live = f"live stays at version {workflow.live_version}" if workflow.live_version else "no version is live"
     return (
-        f"{'this version was rolled back' if workflow.turned_back else 'staged'}: {live}\n"
+        f"{'this version was rolled back' if workflow.rolled_back else 'staged'}: {live}\n"
         f"try it:      thaiyyal-node run --id {name}\n"
         f"release it:  thaiyyal-node workflows release {name}"
     )
@@ -328,11 +328,11 @@ def show_command(
         return
     workflow, lines, use = call_node(addresses, fetch_details)
     if as_json:
-        print_json({**_workflow_object(workflow), "use": asdict(use), "workflow": workflow.payload})
+        print_json({**_workflow_object(workflow), "use": encode(use), "workflow": workflow.payload})
         return
     note(
         f"{workflow.id} version {workflow.version}, registered {age_text(workflow.created_at)}"
-        f"{_signed_text(workflow)}{', rolled back' * workflow.turned_back}  {one_line(workflow.name)}"
+        f"{_signed_text(workflow)}{', rolled back' * workflow.rolled_back}  {one_line(workflow.name)}"
     )
     for line in lines + use_lines(use):
         note(line)
@@ -370,7 +370,7 @@ def delete_command(workflow_id: str, force: bool, yes: bool, addresses: list[str
 
 def _print_data_flow(flow: DataFlow, *, as_json: bool) -> None:
     if as_json:
-        print_json(asdict(flow))
+        print_json(encode(flow))
         return
     if flow.classes or flow.subjects:
         note(f"{flow.workflow} version {flow.version}")
@@ -385,8 +385,8 @@ def _print_data_flow(flow: DataFlow, *, as_json: bool) -> None:
 
 
 def _workflow_object(workflow: Workflow) -> dict[str, Any]:
-    document = asdict(workflow)
-    del document["payload"]
+    document: dict[str, Any] = encode(workflow)
+    del document["workflow"]
     if not workflow.warnings:
         del document["warnings"]
     return document

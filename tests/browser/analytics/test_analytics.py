@@ -57,7 +57,7 @@ def ended(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[An
         fill(client)
         client.analytics.put_query("by-status", BY_STATUS, about=HOSTILE)
         client.analytics.put_dashboard("day", PANELS)
-        client.analytics.put_goal("order", share=0.999, within_s=600)
+        client.analytics.put_slo("order", share=0.999, within_s=600)
         yield AnalyticsNode(cluster.leader().address, client)
 
 
@@ -288,7 +288,7 @@ def test_a_dashboard_and_an_slo_are_created_edited_and_deleted_by_keyboard(
     keys.press("Delete mild")
     keys.press("Delete")
     expect(mild).to_have_count(0)
-    assert [goal["name"] for goal in ended.client.analytics.goals()["items"]] == ["order"]
+    assert [goal["name"] for goal in ended.client.analytics.slos()["items"]] == ["order"]
 
 
 def test_a_viewer_sees_no_edit_controls_and_an_author_sees_that_approval_is_pending(
@@ -318,4 +318,4 @@ def test_a_viewer_sees_no_edit_controls_and_an_author_sees_that_approval_is_pend
     mouse.press("Delete order")
     mouse.press("Delete")
     expect(page.get_by_role("dialog")).to_contain_text("needs approval from 1 of role:viewer")
-    assert ended.client.analytics.goal("order")
+    assert ended.client.analytics.slo("order")

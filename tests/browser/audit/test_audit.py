@@ -65,7 +65,7 @@ def audited(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
                 ann.register_workflow(ONE_STEP, workflow_id="needle")
             for name in ("unwanted", *(f"hay-{number}" for number in range(12))):
                 client.register_workflow(ONE_STEP, workflow_id=name)
-            client.audit.seal()
+            client.audit.finalize()
             yield Audited(address, folder, client, authority, token)
 
 
@@ -207,7 +207,7 @@ def test_an_unreachable_timestamp_authority_is_reported(visit: Callable[..., Pag
     expect(page.get_by_role("article", name="Archive")).to_contain_text("Segments1Backlog0 records")
     audited.authority.away = True
     audited.client.register_workflow(ONE_STEP, workflow_id="later")
-    audited.client.audit.seal()
+    audited.client.audit.finalize()
     expect(page.get_by_role("article", name="Trusted timestamps")).to_contain_text(
         "sent an incomplete response"
     )

@@ -64,7 +64,7 @@ def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
         def has_found_both() -> bool:
             """Check for both suggestions. This is retried, because a rule can time out on a busy machine."""
-            found = client.optimizing.look("parcel")
+            found = client.optimizer.analyze("parcel")
             assert len(found["suggestions"]) == 2, found
             return True
 
@@ -187,7 +187,7 @@ def test_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_trie
     expect(dialog.get_by_role("status")).to_contain_text("The test takes at least 6 days")
     if SOAK:
         check_page(page, "dialog")
-    assert planted.client.optimizing.suggestions("parcel")["trying"] is None
+    assert planted.client.optimizer.suggestions("parcel")["trying"] is None
     hands.press("Start test")
     expect(page.get_by_role("region", name="Current test")).to_contain_text("1 as version 2, on 10 % of")
     expect(page.get_by_role("region", name="Release")).to_contain_text("Each stage lasts at least 3 d")
@@ -214,7 +214,7 @@ def test_a_successful_experiment_shows_its_measured_effect(visit: Visit, planted
 
     def is_over() -> bool:
         start(client, "letter", HISTORIES["letter"][:6])
-        return client.optimizing.suggestions("letter")["trying"] is None
+        return client.optimizer.suggestions("letter")["trying"] is None
 
     eventually(is_over, every_s=1, what="the end of the release")
     expect(earlier(page)).to_contain_text(re.compile("succeeded1 address.+attempts of address 3 → 1"))
@@ -233,7 +233,7 @@ def test_the_empty_page_says_why_and_enabling_auto_needs_confirmation(
     expect(switch).not_to_be_checked()
     hands.press("Turn on")
     expect(switch).to_be_checked()
-    assert planted.client.optimizing.suggestions("unused")["auto"]["on"]
+    assert planted.client.optimizer.suggestions("unused")["auto"]["on"]
     hands.use(switch)
     expect(switch).not_to_be_checked()
 
@@ -243,7 +243,7 @@ def test_an_execution_says_when_it_will_end_and_which_step_takes_unusually_long(
 ) -> None:
     client = planted.client
     pausing = client.start(workflow_id="report", inputs={"pause": "15m"})
-    eventually(lambda: client.get(pausing.id).expected_end, what="an expected end")
+    eventually(lambda: client.get(pausing.id).eta, what="an expected end")
     page = visit(f"executions/{pausing.id}")
     expect(fact(page, "ETA")).to_have_text(re.compile(r"\d\d:\d\d.* to .*\d\d:\d\d"))
     client.cancel(pausing.id)

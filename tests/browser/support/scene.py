@@ -302,11 +302,11 @@ REFUND: Json = {
 
 def refund(client: SyncClient, address: str) -> str:
     """Run refunds with a customer's personal data, and return the id of the one whose data an admin has read."""
-    client.erasure.put_class("payment", keep_s=90 * 86400)
+    client.erasure.put_class("payment", retention_s=90 * 86400)
     client.register_workflow(REFUND, workflow_id="refund", name=REFUND["name"])
     inputs = {"email": CUSTOMER, "iban": "DE89370400440532013000"}
     ids = [client.run(workflow_id="refund", inputs=inputs | {"amount": each}).id for each in (40, 12.5, 89)]
-    client.erasure.hold("case-17", execution=ids[0], why="court, 2026/881")
+    client.erasure.put_legal_hold("case-17", execution=ids[0], why="court, 2026/881")
     token = client.access.create_token("bea", role="admin").text
     with SyncClient(address, token=token, why="ticket 4711") as bea:
         bea.get(ids[-1])
@@ -330,7 +330,7 @@ def set_up_access(client: SyncClient, address: str) -> tuple[str, str]:
     with SyncClient(address, token=tokens["art"]) as art, pytest.raises(ApprovalRequired) as held:
         art.register_workflow(CHECKOUT | {"nodes": nodes}, workflow_id="checkout")
     with SyncClient(address, token=tokens["olga"]) as olga:
-        olga.decisions.agree(held.value.request, comment="as discussed with finance")
+        olga.approvals.approve(held.value.request, comment="as discussed with finance")
     return held.value.request, str(tokens["ann"])
 
 
@@ -344,7 +344,7 @@ def release(client: SyncClient) -> None:
             _step("postage", "expression", {"expression": "input + 4"}),
         ]
         workflow = {"language": 2, "nodes": nodes, "edges": _edges("net > tax", "tax > postage")}
-        client.register_workflow(workflow, workflow_id="invoice", description=description, hold=hold)
+        client.register_workflow(workflow, workflow_id="invoice", description=description, stage=hold)
 
     register("1.19", "", hold=False)
     register("1.7", "the reduced rate")
@@ -353,7 +353,7 @@ def release(client: SyncClient) -> None:
     register("1.07", "7 %, not 70")
     client.releases.set_label("invoice@3", "staging")
     client.releases.release("invoice@3", steps=[5, 25], reason="due in January")
-    client.releases.go_on("invoice")
+    client.releases.resume("invoice")
     client.batch(
         [Start(workflow_id="invoice", inputs={"amount": 90, "parts": n % 60}) for n in range(1, 301)]
     )

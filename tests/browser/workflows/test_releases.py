@@ -51,7 +51,7 @@ def fact(within: Page | Locator, name: str) -> Locator:
 
 
 def register(people: TenantUsers, workflow: dict[str, Any], *, hold: bool = False) -> None:
-    people.client.register_workflow(workflow, workflow_id="order", hold=hold)
+    people.client.register_workflow(workflow, workflow_id="order", stage=hold)
 
 
 def open_save_dialog(page: Page) -> Locator:
@@ -81,7 +81,7 @@ def test_a_release_of_a_failing_version_is_shown_to_roll_back(people: TenantUser
     expect(release.locator(".status")).to_have_text("rolled back")
     expect(fact(old, "Failures")).to_have_text("0")
     side = people.client.releases.labels("order").release.new  # some may have been running at the verdict
-    expect(new).to_contain_text(re.compile(rf"{side.judged} failed.* to {side.interval[1] * 100:.3g}\s%"))
+    expect(new).to_contain_text(re.compile(rf"{side.analyzed} failed.* to {side.interval[1] * 100:.3g}\s%"))
     expect(part(page, "Versions").get_by_role("listitem")).to_contain_text(["2rolled back", "1live"])
     moves = part(page, "Label history").get_by_role("listitem")
     expect(moves.first).to_contain_text(
@@ -136,7 +136,7 @@ def test_a_release_is_paused_resumed_and_rolled_back_once_by_authorized_users(pe
 
 
 def test_a_release_that_needs_approval_is_shown_as_pending(people: TenantUsers) -> None:
-    people.client.register_workflow(payout(2), workflow_id="payout", hold=True)
+    people.client.register_workflow(payout(2), workflow_id="payout", stage=True)
     page = at(people, "art", "workflows/payout")
     press(page, "Release…")
     press(page, "Release")
@@ -313,7 +313,7 @@ def test_a_start_during_a_release_has_the_fields_of_both_versions(people: Tenant
     people.client.releases.release("order@2")
     with pytest.raises(ApiError):
         people.client.start(workflow_id="order")
-    people.client.releases.hold("order", reason="ask the shop")
+    people.client.releases.pause("order", reason="ask the shop")
     page = at(people, "otto", "workflows/order")
     press(page, "Start…")
     page.get_by_label("customer").fill("acme")

@@ -278,12 +278,12 @@ def test_the_client_fetches_all_pages_of_a_list(served, orders, monkeypatch):
     with served.client() as client:
         for name in "ab":
             client.analytics.put_query(name, "select 1")
-            client.analytics.put_goal(name, workflow="tell-the-team", share=0.5)
+            client.analytics.put_slo(name, workflow="tell-the-team", share=0.5)
         assert [each["name"] for each in client.analytics.queries()] == ["a", "b"]
-        assert [each["name"] for each in client.analytics.goals()["items"]] == ["a", "b"]
+        assert [each["name"] for each in client.analytics.slos()["items"]] == ["a", "b"]
         for name in "ab":
             client.analytics.delete_query(name)
-            client.analytics.delete_goal(name)
+            client.analytics.delete_slo(name)
 
 
 def test_a_query_whose_process_died_is_not_retried(served):

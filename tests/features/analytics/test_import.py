@@ -143,7 +143,7 @@ def test_an_import_that_needs_approval_runs_once_it_is_approved(node):
         )
         status, held = put(node, "held", token=author)
         assert (status, names(node, author)) == (202, [])
-        bank.decisions.agree(held["request"])
+        bank.approvals.approve(held["request"])
     eventually(lambda: rows(node, FIRST.format("held"), token=author) == [["receive", 4]], what="rows")
 
 

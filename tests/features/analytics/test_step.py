@@ -150,8 +150,8 @@ def test_facts_of_classified_values_are_withheld_even_after_reencryption(served)
         {"who": "ann", "hello": "6", "n": "1"}, {"hello": 6, "n": 1}, ("card",)
     )
     with served.client() as client:
-        client.marks.put("late", subjects=["inputs.who"])
-        assert client.marks.reseal("late").sealed == 1
+        client.classification.put("late", subjects=["inputs.who"])
+        assert client.classification.reclassify("late").encrypted == 1
     assert facts_in_history(served, id) == EvaluatedFacts({"n": "1"}, {"n": 1}, ("card", "who", "hello"))
 
 

@@ -106,7 +106,7 @@ def test_a_restored_node_lists_its_writes_and_sends_them_only_after_consent(tmp_
                 client.start(waiting_then(*steps)).id
                 for steps in ([say, post("pay"), post("mail")], [post("ship")], [say])
             )
-            records = client.audit.seal()["last"]
+            records = client.audit.finalize()["last"]
             small = ("cluster", "backup", str(tmp_path / "small"), "--without-audit", "--force", "--json")
             eventually(lambda: json.loads(old.cli(*small).stdout)["audit_records_left_out"] == records)
             assert old.cli("cluster", "backup", str(tmp_path / "file")).returncode == 0

@@ -168,7 +168,7 @@ def test_a_restored_node_rejects_a_revoked_token_and_reports_missing_logs(tmp_pa
     with embedded_node(tmp_path / "b") as new, new.client() as client:
 
         def status_with(token: str | None) -> int:
-            with SyncClient(new.address, token=token) as holder:
+            with SyncClient(new.webhook_url, token=token) as holder:
                 try:
                     holder.access.whoami()
                 except ApiError as error:

@@ -150,7 +150,7 @@ def test_a_breakpoint_pauses_a_call_and_not_the_function(client):
         client.breakpoints.add("order", "order")
     point = client.breakpoints.add("order", "price", when='item.item == "rice"')
     id = client.start(workflow_id="order", inputs={"items": ["tea", "rice"]}).id
-    eventually(lambda: client.breakpoints.get(point.id).held, what="the pause", timeout_s=30)
+    eventually(lambda: client.breakpoints.get(point.id).paused, what="the pause", timeout_s=30)
     assert frame_at(client, id).locals["item"] == "rice"
     client.breakpoints.remove(point.id)
     assert client.wait(id).final_output == "receipt-17.5"

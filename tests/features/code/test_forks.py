@@ -202,7 +202,7 @@ def test_a_fork_at_any_event_repeats_only_the_writes_after_it(client, order):
 
 def test_a_fork_from_a_call_reuses_the_earlier_ones_and_their_log_lines(client, order):
     preview, fork = client.fork(order, "mail", dry_run=True), forked(client, order, "mail")
-    assert places(preview.kept) == [("price", 0), ("price", 1), ("send", 2)]
+    assert places(preview.reused) == [("price", 0), ("price", 1), ("send", 2)]
     assert places(preview.writes_again) == [("mail", 3)]
     assert (ran(client, fork.id), list(client.logs(fork.id))) == (["mail"], [])
     assert ran(client, forked(client, order, "price", path=[1]).id) == ["price", "send", "mail"]

@@ -184,7 +184,7 @@ def test_a_function_handles_the_failure_of_another_and_opens_no_breaker(node, cl
 
 def test_a_canary_release_runs_both_versions_of_the_code(client):
     changed = deploy(client, SHOP.replace('"first"', '"second"'), version="2", register=False)
-    client.register_workflow(changed["version"], hold=True)
+    client.register_workflow(changed["version"], stage=True)
     client.releases.release("version@2", steps=[50, 100], min=1000)
     ended = [client.run(workflow_id="version") for _ in range(30)]
     assert {(each.workflow_version, each.final_output) for each in ended} == {(1, "first"), (2, "second")}

@@ -229,7 +229,7 @@ def test_reclassification_encrypts_the_history_and_a_retry_still_replays_it(node
     assert ended(node, id)["status"] == "failed"
     assert found_in_files(node.data_dir, who)
     client.classification.put("earlier", subjects=["inputs.who"])
-    assert client.classification.reclassify("earlier").sealed == 2
+    assert client.classification.reclassify("earlier").encrypted == 2
     assert node.cli("privacy", "scrub").returncode == 0
     assert_hidden(node, who, id)
     assert client.classification.reclassify("earlier").unchanged == 2
@@ -242,7 +242,7 @@ def test_a_step_that_is_classified_later_is_reclassified_in_the_history(node, cl
     who = "later7391@example.org"
     id = client.run(workflow_id="partly", inputs={"backwards": who[::-1], "name": "Ann"}).id
     client.classification.put("partly", steps={"lookup": "health"})
-    assert client.classification.reclassify("partly").sealed == 1
+    assert client.classification.reclassify("partly").encrypted == 1
     assert node.cli("privacy", "scrub").returncode == 0
     [call] = person(node, "viewer")("GET", f"/v1/executions/{id}/calls")["calls"]
     assert "[health, personal]" in json.dumps(call)

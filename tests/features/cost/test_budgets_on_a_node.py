@@ -140,7 +140,7 @@ async def test_the_command_and_doctor_name_a_budget_that_blocks_a_template_test_
     async with open_client([served.address]) as client:
         await client.run(BUYS)
         await asyncio.to_thread(served.request, "PUT", f"{BUDGETS}/thrifty:day", {"amount": "0.1"})
-        template_run = asyncio.create_task(client.templates.trial("payment"))
+        template_run = asyncio.create_task(client.templates.test("payment"))
         await until(lambda: "thrifty:day" in capsys.readouterr().err)
         findings = examine(await gather([served.address]))
         assert [(each.check, each.verdict) for each in findings if "thrifty:day" in each.text] == [

@@ -312,7 +312,7 @@ def test_a_fork_sends_only_the_write_that_had_no_effect(shop, monkeypatch, start
     assert f"twice: {write}[1]. " in refusal("repeat_writes", client.fork, id, write, path=[1])
     preview = client.fork(id, dry_run=True, **where)
     assert preview.writes_again == ()
-    assert [each.path for each in preview.kept if each.step == write] == [(0,), (1,)]
+    assert [each.path for each in preview.reused if each.step == write] == [(0,), (1,)]
     fork = client.fork(id, **where).id
     assert completed(shop, fork)[1] == 99
     assert sent(shop, name) == [4, 601, 602, 602]

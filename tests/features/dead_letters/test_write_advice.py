@@ -82,7 +82,7 @@ def test_an_input_edited_at_a_breakpoint_needs_consent_and_gets_a_new_key(shop, 
     id = shop.client.wait(shop.client.start(workflow_id=name).id, timeout_s=30).id
     point = shop.client.breakpoints.add(name, name)
     shop.client.retry(id, resend_unknown=True)
-    eventually(lambda: shop.client.breakpoints.get(point.id).held, what="the breakpoint", every_s=0.01)
+    eventually(lambda: shop.client.breakpoints.get(point.id).paused, what="the breakpoint", every_s=0.01)
     words = "debug", "breakpoints", "continue", id, "--input", '{"n": 2}'
     assert "(in doubt)" in shop.cli(*words, status=2).stderr
     shop.cli(*words, "--yes")

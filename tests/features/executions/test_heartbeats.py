@@ -174,6 +174,6 @@ def test_personal_data_is_masked_encrypted_on_disk_and_erased(node: EmbeddedNode
     assert found_in_files(node.data_dir, EMAIL) == []
     cli(node, "executions", "pause", id)
     with node.client() as client:
-        assert EMAIL not in repr(unpack_bundle(client.bundle(id)))
+        assert EMAIL not in repr(unpack_bundle(client.debug_bundle(id)))
     cli(node, "privacy", "erase", EMAIL, "--now", "--why", "a request", "--yes")
     assert EMAIL not in json.dumps(node.request("GET", f"/v1/executions/{id}?steps=1&inputs=1"))

@@ -54,7 +54,7 @@ def test_a_mutation_under_one_key_starts_one_execution(client: SyncClient) -> No
         for key in ("k", "k", None)
     )
     assert first.data == again.data != other.data
-    assert (first.errors, first.whole(), isinstance(first.cost, int)) == ((), first.data, True)
+    assert (first.errors, first.data_or_raise(), isinstance(first.cost, int)) == ((), first.data, True)
     assert client.get(first.data["startExecution"]["id"], inputs=True).raw["inputs"] == {"logo": b"\x89PNG"}
 
 
@@ -75,13 +75,13 @@ def test_partial_data_is_returned_with_its_errors(client: SyncClient) -> None:
     assert (error.code, error.path, error.locations) == ("not_found", ("gone",), ((2, 3),))
     assert error.what_to_do
     with pytest.raises(ApiError, match="not_found"):
-        answer.whole()
+        answer.data_or_raise()
 
 
 def test_a_response_without_any_data_raises_an_error(client: SyncClient) -> None:
     with pytest.raises(GraphQLError, match="document_invalid") as caught:
         client.graphql("{ nope neither }")
-    assert [error.locations for error in caught.value.answer.errors] == [((1, 3),), ((1, 8),)]
+    assert [error.locations for error in caught.value.response.errors] == [((1, 3),), ((1, 8),)]
     with pytest.raises(GraphQLError, match="not_found"):
         client.graphql('mutation { startExecution(workflowId: "nope") { id } }')
     with pytest.raises(GraphQLError, match="not_found"):

@@ -63,12 +63,12 @@ async def test_lists_are_sorted_by_key_and_paged(served: Served) -> None:
 
 async def test_the_client_stores_values(served: Served) -> None:
     async with Client(served.address) as client:
-        first = await client.values.put("a/b c", {"n": 1}, if_revision=0)
-        assert await client.values.get("a/b c") == first
-        assert await client.values.list(prefix="a/") == ((first,), None)
-        await client.values.delete("a/b c", if_revision=first.revision)
+        first = await client.kv.put("a/b c", {"n": 1}, if_revision=0)
+        assert await client.kv.get("a/b c") == first
+        assert await client.kv.list(prefix="a/") == ((first,), None)
+        await client.kv.delete("a/b c", if_revision=first.revision)
         with pytest.raises(ApiError, match="not_found"):
-            await client.values.get("a/b c")
+            await client.kv.get("a/b c")
 
 
 @pytest.mark.parametrize(

@@ -69,7 +69,7 @@ class ExperimentRig:
 
     def __init__(self, node, art, tables):
         self.node, self.art, self.tables, self.leader = node, art, tables, node.v2.engine
-        self.calls, self.has_processor = art.optimizing, True
+        self.calls, self.has_processor = art.optimizer, True
         tables.clock = self.leader.cluster_clock
         self.office = OptimizerManager(self.leader, tables, self._has_room)
 
@@ -113,7 +113,7 @@ class ExperimentRig:
         }
 
     async def try_out(self, *numbers, **terms):
-        return await self.calls.try_out("order", numbers, **TERMS | terms)
+        return await self.calls.start_experiment("order", numbers, **TERMS | terms)
 
     async def run(self, count=80, **seconds):
         """Run executions. `seconds` sets step durations in the new version; every other step takes 1 s."""

@@ -113,7 +113,7 @@ async def test_invalid_requests_are_rejected_with_a_reason(rig):
 async def test_the_list_reports_a_missing_prerequisite_and_other_routes_fail_with_it(tmp_path, level, says):
     async with approvals_node(tmp_path, level=level) as node, node.client("art", "authors") as art:
         await art.register_workflow(order(), workflow_id="order")
-        listed = fitting(await art.optimizing.suggestions("order"), "Suggestions")
+        listed = fitting(await art.optimizer.suggestions("order"), "Suggestions")
         assert (says in listed["missing"], listed["is_stale"]) == (True, False)
-        for asked in (art.optimizing.look, art.optimizing.what_if):
+        for asked in (art.optimizer.analyze, art.optimizer.what_if):
             assert says in await refused(asked("order"), "conflict")

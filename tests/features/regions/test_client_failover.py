@@ -84,16 +84,16 @@ async def test_the_client_fails_over_with_the_same_idempotency_key_reads_there_a
 ) -> None:
     home, other = await serve(), await serve()
     home.names, home.code = [other.url], "outcome_unknown"
-    async with Client(home.url, token="t", retry=RetrySettings(home_s=0.0)) as client:
-        await client.values.put("k", 1)
+    async with Client(home.url, token="t", retry=RetrySettings(failback_interval_s=0.0)) as client:
+        await client.kv.put("k", 1)
         assert other.asked == home.asked
         for _ in range(3):
-            await client.values.get("k")
+            await client.kv.get("k")
         assert (len(home.asked), len(other.asked)) == (1, 4)
         home.names = None
         async with asyncio.timeout(10):
             while len(home.asked) == 1:
-                await client.values.get("k")
+                await client.kv.get("k")
 
 
 async def test_failover_is_not_chained_and_an_unknown_outcome_is_preserved(serve: Serve) -> None:
@@ -101,14 +101,14 @@ async def test_failover_is_not_chained_and_an_unknown_outcome_is_preserved(serve
     home.names, home.code, other.names = [other.url, home.url], "outcome_unknown", [third.url]
     async with Client(home.url, token="t", retry=RetrySettings(**QUICK)) as client:
         with pytest.raises(ApiError) as refused:
-            await client.values.put("k", 1)
+            await client.kv.put("k", 1)
         assert (refused.value.code, len(home.asked), len(other.asked), third.asked) == (
             "outcome_unknown",
             3,
             1,
             [],
         )
-        await client.values.get("k")
+        await client.kv.get("k")
         assert home.asked[-1][0] == "GET"
 
 
@@ -116,7 +116,7 @@ async def test_a_node_that_rejects_the_credential_is_skipped(serve: Serve) -> No
     home, stranger, other = await serve(), await serve(), await serve()
     home.names, stranger.status = [stranger.url, other.url], 401
     async with Client(home.url, token="t") as client:
-        await client.values.put("k", 1)
+        await client.kv.put("k", 1)
     assert other.asked == home.asked
 
 
@@ -125,10 +125,10 @@ async def test_failover_can_be_disabled(serve: Serve, by: str, monkeypatch: pyte
     home, other = await serve(), await serve()
     home.names = [other.url]
     monkeypatch.setenv("THAIYYAL_ELSEWHERE", "0" if by == "environment" else "")
-    async with Client(home.url, retry=RetrySettings(elsewhere=by != "settings", **QUICK)) as client:
+    async with Client(home.url, retry=RetrySettings(region_failover=by != "settings", **QUICK)) as client:
         with pytest.raises(ApiError) as refused:
-            await client.values.put("k", 1)
-    assert (refused.value.region, refused.value.elsewhere, other.asked) == ("eu", (other.url,), [])
+            await client.kv.put("k", 1)
+    assert (refused.value.region, refused.value.failover_addresses, other.asked) == ("eu", (other.url,), [])
 
 
 async def test_the_token_is_sent_only_to_a_server_with_a_trusted_certificate(
@@ -139,7 +139,7 @@ async def test_the_token_is_sent_only_to_a_server_with_a_trusted_certificate(
     home, plain, foreign, other = await serve(ours), await serve(), await serve(theirs), await serve(ours)
     home.names = [plain.url, foreign.url, other.url]
     async with Client(home.url, token="t", ca=ca) as client:
-        await client.values.put("k", 1)
+        await client.kv.put("k", 1)
     assert (plain.asked, foreign.asked, other.asked) == ([], [], home.asked)
 
 
@@ -154,7 +154,7 @@ async def test_failover_forwards_a_login_but_not_a_local_node_credential(serve: 
 
     async def put() -> None:
         async with Client(home.url, retry=RetrySettings(**QUICK)) as client:
-            await client.values.put("k", 1)
+            await client.kv.put("k", 1)
 
     write_credential(home, "of home")
     with pytest.raises(ApiError):
@@ -172,7 +172,7 @@ async def test_the_client_requests_strong_consistency_when_configured(
     home = await serve()
     for wanted in ("strong", None):
         async with Client(home.url, consistency=wanted) as client:  # type: ignore[arg-type]
-            await client.values.get("k")
+            await client.kv.get("k")
         assert home.consistency == (wanted or "")
     monkeypatch.setenv("THAIYYAL_CONSISTENCY", "weak")
     with pytest.raises(ValueError, match="THAIYYAL_CONSISTENCY"):

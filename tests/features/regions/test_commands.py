@@ -155,7 +155,7 @@ def test_the_command_survives_its_node_going_silent_and_ctrl_c_says_the_drill_co
     cluster: Cluster,
 ) -> None:
     node = cluster.leader()
-    region = until(node, lambda found: found.survives_any_loss).answered_in
+    region = until(node, lambda found: found.survives_any_loss).served_in
     words = ("cluster", "regions", "drill", region, "--for", "30s", "--yes", "--node", node.address)
     with subprocess.Popen([*AS_SCRIPT, *words], stderr=subprocess.PIPE, text=True) as first:
         until(node, lambda found: found.leader_id is None and found.drill)

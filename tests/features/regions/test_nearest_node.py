@@ -152,7 +152,7 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
     world.until(lambda: bool(seen))
 
     rig.cut("us-east")
-    with world.client(voter, home_s=0.2) as client:
+    with world.client(voter, failback_interval_s=0.2) as client:
         # The request is forwarded to an unreachable leader, so its outcome is unknown.
         started = client.start(ECHO, tags={"of": "cut"})
         assert client.wait(started.id).status == "completed"
@@ -195,7 +195,7 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
             assert send(node, "", "GET /readyz").status == 503
             assert send(node, "", "GET /readyz?reads=1").status == 200
         with (
-            world.client(voter, elsewhere=False, attempts_max=1) as staying,
+            world.client(voter, region_failover=False, attempts_max=1) as staying,
             pytest.raises(ApiError) as refused,
         ):
             staying.start(ECHO)

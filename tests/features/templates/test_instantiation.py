@@ -136,7 +136,7 @@ def test_options_set_parameters_and_a_schedule_and_nothing_is_replaced_silently(
     with pytest.raises(ApiError, match="conflict"):
         here.client.templates.use("greeting", workflow_id="hi")
     with pytest.raises(ApiError) as refusal:
-        here.client.templates.use("greeting", answers={"times": 0})
+        here.client.templates.use("greeting", parameters={"times": 0})
     assert [each["path"] for each in refusal.value.problems] == ["answers.times"]
     assert here.gives("hi")["text"] == "{{ 1 }} world!"
 
@@ -185,7 +185,7 @@ def test_a_called_workflow_is_created_too(here: TemplateNode) -> None:
 def test_an_update_keeps_own_changes_shows_conflicts_and_is_undone(here: TemplateNode) -> None:
     files = greeting()
     here.publish("moving", files)
-    here.client.templates.use("moving", answers={"times": 2})
+    here.client.templates.use("moving", parameters={"times": 2})
     here.change("moving", "words", unit="t", mine=True)
     values_of(files["workflow.json"], "words")["unit"] = "g"
     values_of(files["workflow.json"], "line")["unit"] = "{{ input.unit }}"
@@ -218,7 +218,7 @@ def test_an_update_that_fails_a_sample_is_not_saved_and_a_withdrawn_template_is_
     here.client.templates.use("ending")
     here.change("ending", "words", mark="?")
     with pytest.raises(ApiError, match=r"sample ann: expect\.text"):
-        here.client.templates.update("ending", answers={"times": 5})
+        here.client.templates.update("ending", parameters={"times": 5})
     assert here.client.get_workflow("ending").version == 2
 
     files["template.json"]["withdrawn"] = "It greets \x1b[2Jthe wrong people"
@@ -323,8 +323,8 @@ async def test_approvers_see_the_workflow_and_a_viewer_cannot_create_one(tmp_pat
                     await fay.templates.use("order")
                 with pytest.raises(ApiError, match="forbidden"):
                     await fay.templates.use("order", dry_run=True)
-                assert "_template" in repr(asdict(await fay.decisions.get(waits.value.request)))
-                await fay.decisions.agree(waits.value.request)
+                assert "_template" in repr(asdict(await fay.approvals.get(waits.value.request)))
+                await fay.approvals.approve(waits.value.request)
             assert (await art.templates.update("payout", dry_run=True))["is_current"]
 
 

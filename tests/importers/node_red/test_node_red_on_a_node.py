@@ -45,7 +45,7 @@ def test_one_workflow_sums_the_messages_of_another_and_a_webhook_returns_the_sum
             user.command(f"schedules set {id} {tmp_path}/{id}.schedule.json")
         eventually(lambda: "reading" in repr(user.client.schedules.get("tank-level")), what="the trigger")
         user.client.run(json.loads((tmp_path / "tank-fill.json").read_text()))
-        hook = user.node.address + user.client.schedules.get("tank-sum").address
+        hook = user.node.address + user.client.schedules.get("tank-sum").webhook_url
 
         def said():
             with urlopen(Request(hook, b'{"unit": " l"}', {"Content-Type": "application/json"})) as answer:

@@ -283,7 +283,7 @@ class DeployedTemplate:
             for execution_id, event in ended[step]:
                 if (execution_id, event.seq) not in gave:
                     moment = self.client.at(execution_id, event.seq, path=event.path, step=step)
-                    gave[execution_id, event.seq] = self.client.fetch(moment.step_values.gave)
+                    gave[execution_id, event.seq] = self.client.fetch(moment.step_values.result)
                 value = gave[execution_id, event.seq]
                 yield value["value"] if types[step] == "sub_workflow" else value
 

@@ -115,7 +115,7 @@ def test_no_segment_is_missing_or_written_twice_after_changes_of_leader(tmp_path
             kill_while_it_archives(cluster, client, rng)
             if change == 4:
                 assert run_cli("cluster", "certificates", "rotate-ca", node=cluster.leader()).returncode == 0
-        last = client.audit.seal()
+        last = client.audit.finalize()
         status = wait_until_archived(client)
         records = all_records(client, tenant="default", action="startExecution")
         assert {each["target"] for each in records} == set(started)
@@ -179,7 +179,7 @@ def kill_while_it_archives(cluster: Cluster, client: SyncClient, rng: random.Ran
 def test_a_backup_includes_the_audit_segments_unless_they_are_declined(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as first, first.client() as client:
         started = start_some(client, 30)
-        finalized = client.audit.seal()["last"]
+        finalized = client.audit.finalize()["last"]
         eventually(lambda: rows_in(first) < 30, what="the rows are in their segment")
         plain = run_cli("cluster", "backup", str(tmp_path / "plain"), "--without-audit", node=first)
         whole = run_cli("cluster", "backup", str(tmp_path / "whole"), node=first)
@@ -267,7 +267,7 @@ def test_with_a_full_archive_and_audit_quota_the_node_keeps_working_and_reports_
             # More may be dropped meanwhile.
             assert gone[0][1] <= int(said[1]) <= client.audit.status()["gone"][0][1]
             ballast.unlink()
-            client.audit.seal()
+            client.audit.finalize()
             status = wait_until_archived(client)
             [found] = verify_archive(archive, "--ca", one.data_dir / "security" / "ca.crt")
             assert (found["missing"], found["records"]) == (status["gone"], [1, status["sealed"]])

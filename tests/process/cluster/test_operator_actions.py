@@ -206,6 +206,6 @@ def test_a_follower_saves_a_draft_and_tests_a_step_on_the_values_of_an_execution
     assert other.request("GET", "/v1/drafts/order")["workflow"] == flow
     with one.client() as client:
         ran = client.run(flow, inputs={"n": 2}, timeout_s=30).id
-        assert client.trials.evaluate(flow, "amount", "input + 2", execution=ran).value == 22
-        tried = client.trials.run(flow, "amount", execution=ran)
+        assert client.test_runs.evaluate(flow, "amount", "input + 2", execution=ran).value == 22
+        tried = client.test_runs.run(flow, "amount", execution=ran)
     assert other.request("GET", f"/v1/trials/{tried.id}")["results"] == tried.results == {"amount": 21}

@@ -68,12 +68,12 @@ def test_a_voter_that_caught_up_by_snapshot_ends_a_migration_and_a_release(clust
         client.register_workflow(order("19"), workflow_id="order")
         begun = client.migrations.start("order", from_version=1, to=2)
         eventually(
-            lambda: (migration().moved, migration().held) == (20, 1), what="all have moved but that one"
+            lambda: (migration().moved, migration().waiting) == (20, 1), what="all have moved but that one"
         )
 
         client.register_workflow(workflow_returning(1), workflow_id="shop")
         start("shop", 30, wait_s=20)
-        client.register_workflow(FAILS, workflow_id="shop", hold=True)
+        client.register_workflow(FAILS, workflow_id="shop", stage=True)
         client.releases.release("shop@2")
         start("shop", 2, wait_s=20)  # A third failure triggers the rollback.
         moving, release = migration(), client.releases.labels("shop").release

@@ -63,7 +63,7 @@ def test_bad_releases_roll_back_automatically_across_a_failover(tmp_path):
         command("cluster", "queues", "pause", "paused")
         start("hangs", 60), start("good", 20), start("fails", 2), start("sticks", 2)
         before = release("good")
-        assert before.old.judged + before.new.judged == 20
+        assert before.old.analyzed + before.new.analyzed == 20
 
         leader = cluster.leader()
         leader.kill()
@@ -74,12 +74,12 @@ def test_bad_releases_roll_back_automatically_across_a_failover(tmp_path):
             eventually(
                 lambda id=id: release(id).status == "turned_back", what=f"{id} turns back", every_s=0.3
             )
-            assert getattr(release(id).new, kind) == release(id).new.judged > 0
+            assert getattr(release(id).new, kind) == release(id).new.analyzed > 0
             assert {x.workflow_version for x in start(id, 20)} == {1}
         eventually(lambda: release("good").status == "completed", what="good completes")
         assert {x.final_output for x in start("good", 20)} == {2}
         idle = release("idle")
-        assert (idle.status, idle.step, idle.new.judged, idle.new.under_way) == ("running", 0, 0, 0)
+        assert (idle.status, idle.step, idle.new.analyzed, idle.new.running) == ("running", 0, 0, 0)
         summary, _moves = command("workflows", "labels", "idle").split("\n\n")
         assert summary == transcribed(idle.waits_for)
 
@@ -97,7 +97,7 @@ def test_bad_releases_roll_back_automatically_across_a_failover(tmp_path):
 def test_canary_counts_and_pending_executions_survive_a_restart_and_a_restore(tmp_path):
     with running_cluster(tmp_path, voters=1, options=("--slots", "1")) as cluster, cluster.client() as client:
         client.register_workflow(workflow_returning(1), workflow_id="order")
-        client.register_workflow(HANGS, workflow_id="order", hold=True)
+        client.register_workflow(HANGS, workflow_id="order", stage=True)
         client.releases.release("order@2")
         ids = [x.id for x in client.batch([Start(workflow_id="order")] * 15)]
         client.terminate(ids.pop())
@@ -113,7 +113,7 @@ def test_canary_counts_and_pending_executions_survive_a_restart_and_a_restore(tm
     )
     with node(tmp_path / "again") as restored, restored.client() as client:
         new = client.releases.labels("order").release.new
-        assert (new.terminated, new.under_way) == (1, 14)
+        assert (new.terminated, new.running) == (1, 14)
         client.cluster.resume(repeat_writes=True)
         for id in ids:
             client.terminate(id)

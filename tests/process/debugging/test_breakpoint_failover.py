@@ -29,21 +29,21 @@ def test_a_paused_write_survives_a_failover_and_is_sent_once_and_an_expired_paus
             leader.request("POST", f"/v1/cluster/members/{id}/pause", {})
 
         def holds(id):
-            return [each.execution_id for each in client.breakpoints.get(id).held]
+            return [each.execution_id for each in client.breakpoints.get(id).paused]
 
         big = client.breakpoints.add(workflow, "charge", when="input.total > 1000").id
         held = client.start(workflow_id=workflow, inputs={"total": 1200}).id
         eventually(lambda: holds(big), what="it is held")
         short = client.breakpoints.add(workflow, "charge", when="input.total < 10", for_s=4).id
         late = client.start(workflow_id=workflow, inputs={"total": 5}).id
-        eventually(lambda: client.breakpoints.extend(short, for_s=4).held, what="the other one is held")
+        eventually(lambda: client.breakpoints.extend(short, for_s=4).paused, what="the other one is held")
 
         kill(cluster, leader.data_dir.name)
         for id in others:
             cluster.leader().request("POST", f"/v1/cluster/members/{id}/pause", {"on": False})
         assert (holds(big), client.get(held).status) == ([held], "waiting")
         assert [reason["code"] for reason in client.why(held)["reasons"]] == ["breakpoint"]
-        client.breakpoints.go_on(held)
+        client.breakpoints.resume(held)
         assert [client.wait(id, timeout_s=30).status for id in (held, late)] == ["completed"] * 2
         assert sorted(each.body["total"] for each in sink.of("charge")) == [5, 1200]
         [went_on] = [each.detail for each in client.history(late) if each.type == "step_continued"]

@@ -83,7 +83,7 @@ class ReplayRig(NamedTuple):
         return str(path)
 
     def bundle(self, workflow: dict[str, Any], **inputs: Any) -> bytes:
-        return bytes(self.client.bundle(self.client.run(workflow, inputs=inputs).id, values=["*"]))
+        return bytes(self.client.debug_bundle(self.client.run(workflow, inputs=inputs).id, values=["*"]))
 
     def replay(self, *arguments: str) -> Any:
         return run_cli("debug", "replay", *arguments, node=self.node)
@@ -343,7 +343,7 @@ def test_a_listing_omits_test_runs_other_versions_and_running_executions(place: 
     client.register_workflow(computing("listed", "2"))
     second = client.run(workflow_id="listed", tags={"team": "blue"}).id
     editor_run = client.run(workflow_id="listed", tags={"trial": "*"}).id
-    client.register_workflow({"language": 2, "workflow_id": "listed", "nodes": [waiting]}, hold=True)
+    client.register_workflow({"language": 2, "workflow_id": "listed", "nodes": [waiting]}, stage=True)
     live = client.start(workflow_id="listed", version=3).id
 
     def listed(workflow: str = "listed", **filters: Any) -> list[str]:

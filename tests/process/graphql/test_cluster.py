@@ -143,7 +143,7 @@ class Subscriber(threading.Thread):
 
     async def _follow(self) -> None:
         async with Client(self._addresses, retry=PATIENT) as client:
-            cursor = (await client.graphql("{ changesCursor }")).whole()["changesCursor"]
+            cursor = (await client.graphql("{ changesCursor }")).data_or_raise()["changesCursor"]
             async with contextlib.aclosing(client.subscribe(FOLLOW, {"after": cursor})) as messages:
                 async for message in messages:
                     changes = message.data["changes"]

@@ -86,10 +86,10 @@ def take_orders_from_the_webhook(shop):
 
 def approve_a_large_order(shop):
     id = shop.order("large", 5000)
-    question = eventually(lambda: shop.operator.decisions.question(f"{id}/manager"), what="the approval")
+    question = eventually(lambda: shop.operator.approvals.details(f"{id}/manager"), what="the approval")
     assert question.title == "Charge 5000 to [personal]?"
     assert "large" not in shop.charged()
-    shop.operator.decisions.answer(question, "approved")
+    shop.operator.approvals.decide(question, "approved")
     shop.wait_for("large")
     assert shop.charged()["large"] == 5000 + SHIPPING
 
@@ -135,7 +135,7 @@ def move_there_and_back_while_orders_are_in_flight(shop):
         moves.result()
 
     shop.order("small-0", 10)  # The sender repeats a delivery from before the moves.
-    shop.operator.decisions.answer(f"{unapproved}/manager", "approved")
+    shop.operator.approvals.decide(f"{unapproved}/manager", "approved")
     shop.operator.dead_letters.redrive(letter.id, resend_unknown=True)
     shop.wait_for(*shop.executions)
     assert [each.body["order"] for each in shop.payments.attempts].count("paying") == 1
@@ -175,7 +175,7 @@ def limit_support_to_reading_orders(shop):
 
 def roll_back_a_broken_version_and_migrate_its_orders(shop):
     admin = shop.admin
-    admin.register_workflow(workflows.order(total="inputs.amount / 0"), workflow_id="order", hold=True)
+    admin.register_workflow(workflows.order(total="inputs.amount / 0"), workflow_id="order", stage=True)
     admin.releases.release("order@2", min=5)
     names = []
     while admin.releases.labels("order").running is not None:
@@ -194,7 +194,7 @@ def roll_back_a_broken_version_and_migrate_its_orders(shop):
 def release_a_harmless_version_whose_orders_wait_for_approval(shop):
     admin = shop.admin
     harmless = workflows.order(total=f"{SHIPPING} + inputs.amount / inputs.instalments")
-    admin.register_workflow(harmless, workflow_id="order", hold=True)
+    admin.register_workflow(harmless, workflow_id="order", stage=True)
     admin.releases.release("order@3", min=100)
     for number in range(4):
         shop.order(f"waiting-{number}", 2000)
@@ -212,7 +212,7 @@ def approve_the_waiting_orders(shop):
     eventually(lambda: seconds_since(release.started_at) > release.slow_after_s + 2)
     waiting = [name for name in shop.executions if name.startswith("waiting-")]
     for name in waiting:
-        shop.operator.decisions.answer(f"{shop.executions[name]}/manager", "approved")
+        shop.operator.approvals.decide(f"{shop.executions[name]}/manager", "approved")
     shop.wait_for(*waiting)
     release = shop.admin.releases.labels("order").release
     assert (release.status, release.new.bad) == ("running", 0)
@@ -238,8 +238,8 @@ def correct_orders_by_hand(shop):
 
     breakpoint = operator.breakpoints.add("order", "charge", when="inputs.order == 'raised'")
     id = shop.order("raised", 50)
-    eventually(lambda: operator.breakpoints.get(breakpoint.id).held)
-    operator.breakpoints.go_on(id, step="charge", input=9000)
+    eventually(lambda: operator.breakpoints.get(breakpoint.id).paused)
+    operator.breakpoints.resume(id, step="charge", input=9000)
     operator.breakpoints.remove(breakpoint.id)
     shop.interventions.append(("edited_input", id))
     shop.totals["raised"] = 50 + SHIPPING
@@ -280,7 +280,7 @@ def back_up_and_restore(shop):
     backup = str(old.directory / "backup")
     former_employee = shop.admin.access.create_token("former-employee", role="operator")
     waiting = shop.order("across-the-restore", 3000)
-    eventually(lambda: shop.admin.decisions.question(f"{waiting}/manager"), what="the approval")
+    eventually(lambda: shop.admin.approvals.details(f"{waiting}/manager"), what="the approval")
     made = run_cli("cluster", "backup", backup, node=shop.nodes()[0])
     assert made.returncode == 0, made.stderr
     shop.admin.access.revoke_token(former_employee.id)
@@ -300,7 +300,7 @@ def back_up_and_restore(shop):
     with pytest.raises(ApiError) as refused:
         shop.client_with(former_employee).list()
     assert refused.value.status == 401
-    shop.client_with(shop.operator_token).decisions.answer(f"{waiting}/manager", "approved")
+    shop.client_with(shop.operator_token).approvals.decide(f"{waiting}/manager", "approved")
     shop.order("after-the-restore", 90)
     shop.wait_for("across-the-restore", "after-the-restore")
     payments = shop.admin.list(workflow="charge", limit=200).executions

@@ -123,6 +123,6 @@ def test_a_large_input_and_a_paused_step_survive_a_restart_and_a_fork_also_pause
     with node.client() as client:
         fork = client.fork(id, "size").id
         assert wait_until_paused(node, breakpoint, 2) == fork
-        client.breakpoints.go_on(id, input="x" * 100_000)
-        client.breakpoints.go_on(fork)
+        client.breakpoints.resume(id, input="x" * 100_000)
+        client.breakpoints.resume(fork)
         assert [client.wait(each, timeout_s=20).final_output for each in (id, fork)] == [100_000, 5]

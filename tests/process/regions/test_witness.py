@@ -161,7 +161,7 @@ def test_workload_identity_keys_rotate_while_the_only_other_voter_is_down(cluste
     leader = cluster.leader()
     before = leader.request("GET", "/.well-known/jwks.json")
     with leader.client() as client:
-        assert [key["status"] for key in client.access.rotate_identity(at_once=True)["keys"]] == ["signs"]
+        assert [key["status"] for key in client.access.rotate_identity(immediately=True)["keys"]] == ["signs"]
     assert leader.request("GET", "/.well-known/jwks.json") != before
     assert files_with(cluster.nodes["ap"], "PRIVATE KEY") == ["node.key"]
 

@@ -147,7 +147,7 @@ def test_a_link_scanner_decides_nothing_and_a_second_use_shows_who_decided(
 def test_the_page_names_the_user_who_decided_first(process: NodeProcess, client: SyncClient) -> None:
     waiting = start_approval(client, 'link("approval:boss")', approvers=None)
     assert "Refund 120?" in page_of(process, waiting.address).text
-    client.decisions.answer(f"{waiting.id}/boss", "refund")
+    client.approvals.decide(f"{waiting.id}/boss", "refund")
     name = result_of(client, waiting)["by"].removeprefix("local:")
     page = page_of(process, waiting.address)
     assert page.status == 410
@@ -296,10 +296,10 @@ def test_a_link_in_a_loop_decides_the_approval_of_its_own_item(
     eventually(
         lambda: sum(each["code"] == "signal" for each in client.why(id)["reasons"]) == 2, what="both ask"
     )
-    ann, bob = (str(client.decisions.question(f"{id}/boss@{item}").text) for item in range(2))
+    ann, bob = (str(client.approvals.details(f"{id}/boss@{item}").text) for item in range(2))
     assert "<title>bob?</title>" in page_of(process, bob).text
     assert [send(process, bob, b'{"choice": "refund"}', **JSON).status for _ in range(2)] == [200, 410]
-    assert client.decisions.question(f"{id}/boss@0").status == "waiting"
+    assert client.approvals.details(f"{id}/boss@0").status == "waiting"
     assert send(process, ann, b'{"choice": "refund"}', **JSON).status == 200
     results = client.wait(id, timeout_s=20).node_results["each"]["results"]
     assert [each["by"] for each in results] == ["link (ann)", "link (bob)"]
@@ -353,13 +353,13 @@ def test_the_link_of_a_skipped_item_expires_while_other_items_are_pending(
 
     def address(item: int) -> str:
         def waits() -> bool:
-            return any(each.question == f"{id}/first@{item}" for each in client.decisions.list()[1])
+            return any(each.details_id == f"{id}/first@{item}" for each in client.approvals.list()[1])
 
         eventually(waits, what="the item has its link")
-        return str(client.decisions.question(f"{id}/first@{item}").text)
+        return str(client.approvals.details(f"{id}/first@{item}").text)
 
     passed_over = address(0)
-    client.decisions.answer(f"{id}/first@0", "rejected")
+    client.approvals.decide(f"{id}/first@0", "rejected")
     assert page_of(process, address(1)).words == transcribed()
     assert page_of(process, passed_over).status == 410
 

@@ -98,9 +98,9 @@ def test_graphql_queries_work_but_changes_and_documents_need_their_level(tmp_pat
     with node_below(GRAPHQL_LEVEL, tmp_path) as node, node.client() as client:
         client.register_workflow(workflow_returning(1), workflow_id="w")
         start = 'mutation { startExecution(workflowId: "w", waitS: 20) { id } }'
-        ids = [client.graphql(start).whole()["startExecution"]["id"] for _ in range(3)][::-1]
-        cursor = client.graphql(page).whole()["executions"]["edges"][0]["cursor"]
-        rest = client.graphql(page, {"after": cursor}).whole()["executions"]["edges"]
+        ids = [client.graphql(start).data_or_raise()["startExecution"]["id"] for _ in range(3)][::-1]
+        cursor = client.graphql(page).data_or_raise()["executions"]["edges"][0]["cursor"]
+        rest = client.graphql(page, {"after": cursor}).data_or_raise()["executions"]["edges"]
         assert [each["node"] for each in rest] == [{"id": id, "steps": [{"id": "a"}]} for id in ids[1:]]
         for call in (
             lambda: client.graphql("{ changesCursor }"),

@@ -83,7 +83,7 @@ def test_a_cluster_exports_every_metric_that_docs_alerts_and_dashboards_use(
             client.start(FAILS)
             client.start(NOBODY_TAKES)
             client.register_workflow(FAILS, workflow_id="fails")
-            client.analytics.put_goal("fails", share=0.99)
+            client.analytics.put_slo("fails", share=0.99)
             client.cost.put_budget("default", "month", 1000)
         names = {metric.exported for metric in EVERY}
 

@@ -184,7 +184,7 @@ def test_a_message_with_too_many_values_is_rejected_and_stored_as_text_and_the_n
 
 def test_messages_are_shared_between_the_versions_of_a_release(client, tmp_path):
     client.register_workflow(ORDER, workflow_id="shared")
-    client.register_workflow(flow(step("a", "expression", expression="-1")), workflow_id="shared", hold=True)
+    client.register_workflow(flow(step("a", "expression", expression="-1")), workflow_id="shared", stage=True)
     client.releases.release("shared@2", steps=[50], every_s=3600)
     when = lines(tmp_path, *[{"n": 1}] * 40)
     client.schedules.put("shared", {"workflow": "shared", "when": when, "concurrency": {"max": 40}})

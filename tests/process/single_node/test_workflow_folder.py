@@ -218,7 +218,7 @@ def test_a_file_that_was_registered_under_another_id_is_not_doubled(run: Run, cl
 def test_export_warns_about_a_staged_workflow_that_apply_would_make_live(
     run: Run, client: SyncClient
 ) -> None:
-    client.register_workflow(flow(1), workflow_id="draft", hold=True)
+    client.register_workflow(flow(1), workflow_id="draft", stage=True)
     assert run("export w") == transcribed("draft")
 
 

@@ -241,7 +241,7 @@ def check_one_chain(cluster: Cluster, started: set[str]) -> None:
         )
 
     with cluster.client() as client:
-        count = client.audit.seal()["number"]
+        count = client.audit.finalize()["number"]
     first, *others = (b"".join(each[:count]) for each in eventually(packed, what="all have packed"))
     assert others == [first, first]
     records = [json.loads(line) for line in first.splitlines()]

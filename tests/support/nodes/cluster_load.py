@@ -25,7 +25,7 @@ from tests.support.nodes.cluster_process import Cluster
 from tests.waiting import eventually
 from thaiyyal.client import Client, ClientError, Execution, RetrySettings, Start, Unreachable
 
-PATIENT = RetrySettings(attempts_max=100, total_max_s=90.0, delay_max_s=0.5, rest_s=1.0)
+PATIENT = RetrySettings(attempts_max=100, total_max_s=90.0, delay_max_s=0.5, cooldown_s=1.0)
 FINALS = frozenset({"execution_completed", "execution_failed", "execution_cancelled", "execution_terminated"})
 
 

@@ -92,7 +92,7 @@ def four_steps_run_two_at_a_time_and_only_a_step_over_its_limit_is_killed(
 def members_command_shows_limits(node: NodeProcess, limits: str) -> None:
     shown = run_cli("cluster", "members", node=node, timeout_s=WAIT_S)
     (member,) = decode_all(Member, node.request("GET", "/v1/cluster/members")["members"])
-    assert (member.limits, bool(member.why_watched)) == (limits, limits == "watched"), member
+    assert (member.limits, bool(member.no_kernel_limits_reason)) == (limits, limits == "watched"), member
     (line,) = limits_lines([member])
     assert line in shown.stderr, shown
     assert ",gpu=0/1" in shown.stdout, shown

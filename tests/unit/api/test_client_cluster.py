@@ -133,7 +133,7 @@ async def client(leader: Served) -> AsyncIterator[Client]:
 async def test_the_cluster_and_its_members_are_typed(leader: Served, client: Client) -> None:
     override_member(leader, "w4aa", queues=["gpu"])
     view = await client.cluster.view()
-    assert (view.losses_survived, view.leader_id, view.answered_by) == (1, "n1", "n1")
+    assert (view.losses_survived, view.leader_id, view.served_by) == (1, "n1", "n1")
     members = await client.cluster.members()
     assert [member.id for member in members] == ["n1", "n2", "n3", "w4aa"]
     assert members[3].queues == ("gpu",)
@@ -161,7 +161,7 @@ async def test_tokens_drains_removal_and_leadership(leader: Served, client: Clie
 
 async def test_token_creation_is_not_retried_when_the_response_is_lost(served: Served) -> None:
     async with unresponsive_node() as (address, taken):
-        quick = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, answer_timeout_s=0.05)
+        quick = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, response_timeout_s=0.05)
         async with Client([address, served.address], retry=quick) as client:
             with pytest.raises(Unreachable):
                 await client.cluster.create_token()

@@ -254,8 +254,8 @@ async def run_with_decision(
     """Run a command, have Fay decide its `count` pending change requests, and return the command's result."""
     async with node.client("fay", "finance") as fay, asyncio.timeout(20):
         running = await start_waiting(command, count)
-        for each in (await fay.decisions.list())[0]:
-            await getattr(fay.decisions, verb)(each.id, comment="so\x1b[2J")
+        for each in (await fay.approvals.list())[0]:
+            await getattr(fay.approvals, verb)(each.id, comment="so\x1b[2J")
     return await running
 
 
@@ -383,9 +383,9 @@ async def test_a_dry_run_preview_does_not_become_the_change_request(
         "ann/operators", "schedules", "backfills", "create", "nightly", *days, "--yes"
     )
     async with node.client("fay", "finance") as fay:
-        [waits], _ = await fay.decisions.list()
+        [waits], _ = await fay.approvals.list()
         assert (status, waits.id in err) == (7, True)
-        assert not (await fay.decisions.get(waits.id)).raw["request"]["body"].get("dry_run")
+        assert not (await fay.approvals.get(waits.id)).raw["request"]["body"].get("dry_run")
 
 
 async def test_each_crontab_line_gets_its_own_change_request(
@@ -482,8 +482,8 @@ async def test_a_wait_continues_when_another_policy_requires_approval(
     async with node.client("fay", "finance") as fay, node.client("bob", "board") as bob, asyncio.timeout(20):
         running = await start_waiting(asked_by("art/authors", "workflows", "register", file, "--wait"))
         await put_rule(node, 'principal, action == Action::"workflows:write", resource', "1 of board")
-        assert (await fay.decisions.agree("rq-1")).waits_for == ("1 of board",)
-        assert (await bob.decisions.agree("rq-1")).status == "done"
+        assert (await fay.approvals.approve("rq-1")).waits_for == ("1 of board",)
+        assert (await bob.approvals.approve("rq-1")).status == "done"
     assert (await running)[:2] == (0, "payout version 2\n")
 
 

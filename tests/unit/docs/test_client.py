@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 from pathlib import Path
 from typing import Any
 
 import thaiyyal.client
-from thaiyyal._aliases import OldName
 from thaiyyal.client import Client, SyncClient
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/client.md").read_text()
@@ -16,9 +14,8 @@ TABLE = PAGE.partition("## All methods")[2]
 
 
 def methods_of(face: object) -> set[str]:
-    """Return the current names of the public methods."""
-    names = (name for name in dir(face) if not isinstance(inspect.getattr_static(face, name), OldName))
-    return {name for name in names if not name.startswith("_") and callable(getattr(face, name))}
+    """Return the names of the public methods."""
+    return {name for name in dir(face) if not name.startswith("_") and callable(getattr(face, name))}
 
 
 async def test_every_method_is_in_the_table() -> None:

@@ -8,7 +8,6 @@ from types import EllipsisType
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all
@@ -54,7 +53,6 @@ class TrustedDocument:
     text: str | None = field(default=None, repr=False)
 
 
-@with_old_names("AccessCalls")
 class AccessCalls:
     """The methods of `client.access`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -84,7 +82,7 @@ class AccessCalls:
         body = {"name": name, "role": role, "ttl_s": ttl_s, "requests_per_s_max": requests_per_s_max}
         if tenant is not None:
             body["tenant"] = tenant
-        if documents_only:  # earlier releases refuse the field
+        if documents_only:
             body["documents_only"] = True
         if deploys:
             body["deploys"] = True

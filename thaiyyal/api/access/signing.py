@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import codecs
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,7 +11,6 @@ from typing import Any, Final
 _PRIVATE: Final = re.compile(r"PRIVATE KEY ?----|PuTTY-User-Key-File")
 _BEGINS_PRIVATE: Final = re.compile(r"\s*(?:----[- ]BEGIN [\w ]*PRIVATE KEY|PuTTY-User-Key-File)")
 _PUBLIC: Final = re.compile(r"(?:ssh|ecdsa)-[\w@.-]{1,60}\s+AAAA|BEGIN SSH2 PUBLIC KEY")
-_UTF16_BOMS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +49,7 @@ def signature_text(signature: str | bytes) -> str:
 
 def reject_private_key(file: bytes) -> None:
     """Raise `ValueError` if a private key was passed instead of the signed file."""
-    if _BEGINS_PRIVATE.match(_decode(file[:1000])):
+    if _BEGINS_PRIVATE.match(file[:1000].decode("utf-8-sig", "replace")):
         raise ValueError("this is a private key, so it was not sent; use the signed workflow file")
 
 
@@ -67,7 +65,9 @@ def signed_fields(
 
 
 def _decode(content: str | bytes) -> str:
-    """Decode UTF-8, or the UTF-16 that PowerShell writes for redirected output."""
-    if isinstance(content, bytes):
-        content = content.decode("utf-16" if content.startswith(_UTF16_BOMS) else "utf-8-sig", "replace")
-    return content.replace("\0", "")
+    if isinstance(content, str):
+        return content
+    try:
+        return content.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        raise ValueError("the file is not UTF-8 text, so it was not sent; save it as UTF-8") from None

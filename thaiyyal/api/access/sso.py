@@ -9,9 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.login_store import (
     StoredLogin,
     delete_login,
@@ -30,14 +29,11 @@ class LoginCode:
     """The code that the user enters in a browser at `url`. `url_with_code` has it filled in."""
 
     user_code: str
-    address: str
-    address_with_code: str | None
+    url: str = field(metadata=json_key("address"))
+    url_with_code: str | None = field(metadata=json_key("address_with_code"))
     expires_in_s: float
     interval_s: float
     device_code: str = field(repr=False)
-
-    url = RenamedField[str]()
-    url_with_code = RenamedField[str | None]()
 
 
 class LoginCalls:

@@ -18,7 +18,6 @@ from dataclasses import dataclass
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import all_items, pages
@@ -74,7 +73,6 @@ class Rows:
         return [dict(zip(names, row, strict=True)) for row in self.rows]
 
 
-@with_old_names("Analytics")
 class Analytics(AnalyticsFiles):
     """The methods of `client.analytics`. Each can raise `ApiError` or `Unreachable`.
 

@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.approvals.decisions import (
     ApprovalCalls,
@@ -44,7 +43,6 @@ class ApprovalOptions:
     on_end: Callable[[ChangeRequest], None] | None = None  # called once the outcome is known
 
 
-@with_old_names("ChangeRequestNotExecuted")
 class ChangeRequestNotExecuted(ClientError):
     """Raised if a change request was rejected, withdrawn, voided or expired. The call has had no effect.
 
@@ -56,7 +54,6 @@ class ChangeRequestNotExecuted(ClientError):
         self.change_request = decision
 
 
-@with_old_names("ResponseLost")
 class ResponseLost(ClientError):
     """Raised if an approved call was executed but its response is lost. Resending it would run it twice."""
 

@@ -25,10 +25,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.paging import Listing, get_pages
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal._transport.values import for_receiver
@@ -66,7 +65,7 @@ class ChangeRequest:
 
     id: str
     operation: str
-    thing: str
+    resource: str = field(metadata=json_key("thing"))
     by: str
     status: str
     waits_for: tuple[str, ...]
@@ -74,15 +73,11 @@ class ChangeRequest:
     until: str
     outcome: str | None
     urgent: str | None
-    may_agree: bool
+    may_approve: bool = field(metadata=json_key("may_agree"))
     why_not: str | None
     raw: Mapping[str, Any] = field(repr=False)
     send_again: bool = False
-    answer: Mapping[str, Any] | None = field(default=None, repr=False)
-
-    response = RenamedField[Mapping[str, Any] | None]()
-    may_approve = RenamedField[bool]()
-    resource = RenamedField[str]()
+    response: Mapping[str, Any] | None = field(default=None, repr=False, metadata=json_key("answer"))
 
     @property
     def has_ended(self) -> bool:
@@ -116,7 +111,6 @@ class ChangeRequest:
         return self.outcome if includes_status else f"{self.status} {self.outcome}"
 
 
-@with_old_names("Approval")
 @dataclass(frozen=True, slots=True)
 class Approval:
     """An `approval` step in a list. With `may_answer`, it waits for the caller's decision.
@@ -131,7 +125,7 @@ class Approval:
     signal: str
     at: str
     until: str | None
-    agreed: tuple[str, ...]
+    approved_by: tuple[str, ...] = field(metadata=json_key("agreed"))
     missing: int
     raw: Mapping[str, Any] = field(repr=False)
     title: str | None = None
@@ -141,8 +135,6 @@ class Approval:
     status: str = "waiting"
     requested_by: tuple[str, ...] = ()
     trigger: str | None = None
-
-    approved_by = RenamedField[tuple[str, ...]]()
 
     @property
     def details_id(self) -> str:
@@ -165,7 +157,6 @@ def parse_approval_id(id: str) -> tuple[str, str]:
     return execution_id, name and _APPROVAL_PREFIX + name
 
 
-@with_old_names("ApprovalCalls")
 class ApprovalCalls:
     """The methods of `client.approvals`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -183,7 +174,7 @@ class ApprovalCalls:
         found = [page async for page in get_pages(self._connection, "/v1/decisions", query)]
         requests = [decode(ChangeRequest, each) for page in found for each in page["decisions"]]
         approvals = [decode(Approval, each) for page in found for each in page.get("approvals", ())]
-        # Earlier releases do not send the field.
+        # Release 0.23.0 does not send the field.
         is_truncated = found[-1].get("truncated", 200 in (len(requests), len(approvals)))
         return Listing(requests, is_truncated), Listing(approvals, is_truncated)
 

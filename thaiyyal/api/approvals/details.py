@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final
 
-from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.decoding import computed, decode, json_key
 
 DEFAULT_CHOICES: Final = ("approved", "rejected")
@@ -48,14 +47,11 @@ class ApprovalDetails:
     approvers: tuple[str, ...]
     needed: int
     decisions: tuple[Mapping[str, Any], ...]
-    talk: tuple[Mapping[str, Any], ...]
-    may_answer: bool
+    activity: tuple[Mapping[str, Any], ...] = field(metadata=json_key("talk"))
+    may_decide: bool = field(metadata=json_key("may_answer"))
     why_not: str | None
     may_reply: bool
     raw: Mapping[str, Any] = field(repr=False)
-
-    may_decide = RenamedField[bool]()
-    activity = RenamedField[tuple[Mapping[str, Any], ...]]()
 
     @property
     def id(self) -> str:

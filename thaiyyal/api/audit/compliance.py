@@ -13,7 +13,6 @@ from datetime import date
 from typing import Any, Final
 from urllib.parse import quote
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.paging import get_pages
 
@@ -23,7 +22,6 @@ _REVIEW_BATCH_MAX: Final = 100
 """The most entries that a node accepts in each list of a review request."""
 
 
-@with_old_names("ComplianceCalls")
 class ComplianceCalls:
     """The methods of `client.compliance`."""
 

@@ -12,14 +12,12 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.audit.streams import StreamCalls
 
 Record = Mapping[str, Any]
 
 
-@with_old_names("AuditCalls")
 class AuditCalls:
     """The methods of `client.audit`."""
 

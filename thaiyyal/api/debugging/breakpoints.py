@@ -15,10 +15,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
-from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.decoding import decode, decode_all, json_key
 from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal.api.executions.starts import new_idempotency_key
@@ -48,19 +47,15 @@ class Breakpoint:
     workflow_id: str
     step: str
     when: str | None
-    most: int
+    paused_max: int = field(metadata=json_key("most"))
     created_at: str
     created_by: str
     expires_at: str
     problem: str | None
-    held: tuple[PausedStep, ...]
+    paused: tuple[PausedStep, ...] = field(metadata=json_key("held"))
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
-    paused = RenamedField[tuple[PausedStep, ...]]()
-    paused_max = RenamedField[int]()
 
-
-@with_old_names("BreakpointCalls")
 class BreakpointCalls:
     """The methods of `client.breakpoints`. Each can raise `ApiError` or `Unreachable`."""
 

@@ -16,9 +16,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import computed, decode
+from thaiyyal._transport.decoding import computed, decode, json_key
 from thaiyyal.models import Event, Execution
 
 Seq = int | Literal["last"]
@@ -65,17 +64,14 @@ class StepValues:
 
     step: str
     path: tuple[int, ...]
-    got: Mapping[str, Any] = field(
+    inputs: Mapping[str, Any] = field(
         metadata=computed(lambda item: {each["name"]: each.get("value") for each in item["got"]})
     )
-    gave: Any
+    result: Any = field(metadata=json_key("gave"))
     has_result: bool = field(metadata=computed(lambda item: "gave" in item))
     error: Mapping[str, Any] | None
     # its input was edited for a redrive
     edited: bool = field(default=False, metadata=computed(lambda item: bool(item.get("edited"))))
-
-    result = RenamedField[Any]()
-    inputs = RenamedField[Mapping[str, Any]]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,12 +94,10 @@ class ExecutionSnapshot:
     inputs: Any
     variables: Mapping[str, Any] = field(metadata=computed(lambda item: item.get("variables") or {}))
     signals: Mapping[str, Sequence[Any]] = field(metadata=computed(lambda item: item.get("signals") or {}))
-    rounds: tuple[LoopIteration, ...]
+    iterations: tuple[LoopIteration, ...] = field(metadata=json_key("rounds"))
     changed: tuple[ValueChange, ...]
     step_values: StepValues | None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-
-    iterations = RenamedField[tuple[LoopIteration, ...]]()
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,6 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypedDict, Unpack
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.payloads import upload_large_fields
@@ -49,9 +48,7 @@ class StepScope:
     names: Mapping[str, Any]
     sources: tuple[str, ...] = field(metadata=json_key("from"))
     missing: tuple[str, ...]
-    cut: bool
-
-    truncated = RenamedField[bool]()
+    truncated: bool = field(metadata=json_key("cut"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,12 +59,10 @@ class ExpressionResult:
     """
 
     value: Any = None
-    cut: bool = False
+    truncated: bool = field(default=False, metadata=json_key("cut"))
     error: str | None = None
     position: int | None = None
     missing: bool = False
-
-    truncated = RenamedField[bool]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +113,6 @@ def parse_verdict(answer: Mapping[str, Any]) -> SampleVerdict:
     return decode(SampleVerdict, answer)
 
 
-@with_old_names("TestRunCalls")
 class TestRunCalls:
     """The methods of `client.test_runs`. Each can raise `ApiError` or `Unreachable`."""
 

@@ -7,9 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any, TypedDict
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.payloads import upload_large_fields
 from thaiyyal._transport.receivers import Receivers
@@ -64,14 +63,12 @@ class ForkPreview:
     """
 
     at: int | None
-    kept: tuple[ForkPreviewStep, ...]
+    reused: tuple[ForkPreviewStep, ...] = field(metadata=json_key("kept"))
     runs: tuple[ForkPreviewStep, ...]
     writes_again: tuple[ForkPreviewStep, ...]
     counts: Mapping[str, int]
     lines: tuple[str, ...]
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-
-    reused = RenamedField[tuple[ForkPreviewStep, ...]]()
 
 
 async def fork(
@@ -91,7 +88,7 @@ async def fork(
     by: str = "",
     repeat_writes: bool = False,
 ) -> Execution | ForkPreview:
-    """Fork an execution. Unset options are not sent, because older nodes reject unknown fields."""
+    """Fork an execution. Unset options are not sent."""
     if (from_step is None) == (at is None):
         raise ValueError(
             "a fork starts either before a step or at an event; pass exactly one of `from_step` and `at`"

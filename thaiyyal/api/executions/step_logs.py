@@ -49,7 +49,7 @@ class StepLines(tuple[StepLine, ...]):
 
 
 def parse_step_lines(response: Mapping[str, Any]) -> StepLines:
-    """Convert a response of the API. Earlier releases do not report missing lines."""
+    """Convert a response of the API. Release 0.23.0 does not report missing lines."""
     lines = StepLines(map(parse_step_line, response["lines"]))
     lines.missing = decode_all(MissingLogs, response.get("missing", ()))
     lines.omitted = response["omitted"]

@@ -19,7 +19,6 @@ from typing import Any, Final
 
 import aiohttp
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import (
     HEADER_SAFE_KEY,
     NO_EFFECT_CODES,
@@ -55,7 +54,6 @@ key_chars_max: Final = 198
 _TRANSIENT_CODES: Final = NO_EFFECT_CODES | {"outcome_unknown"}
 
 
-@with_old_names("GraphQLResponse")
 @dataclass(frozen=True, slots=True)
 class GraphQLResponse:
     """A GraphQL response or subscription message.
@@ -77,7 +75,6 @@ class GraphQLResponse:
         return self.data
 
 
-@with_old_names("GraphQLError")
 class GraphQLError(ApiError):
     """An error in a GraphQL response, with the same `code` and `what_to_do` as in the HTTP API.
 

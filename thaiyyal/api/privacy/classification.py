@@ -13,10 +13,9 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
-from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.paging import pages
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -50,12 +49,9 @@ class DataFlowStep:
     type: str
     classes: Sequence[str]
     seen: Sequence[str]
-    brings: Sequence[str]
-    lets_go: bool
+    introduces: Sequence[str] = field(metadata=json_key("brings"))
+    declassifies: bool = field(metadata=json_key("lets_go"))
     subjects: Sequence[str]
-
-    introduces = RenamedField[Sequence[str]]()
-    declassifies = RenamedField[bool]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +99,7 @@ class ReencryptionResult:
     - `payloads_staying`: counts the old large values that remain because they are used elsewhere.
     """
 
-    sealed: int = 0
+    encrypted: int = field(default=0, metadata=json_key("sealed"))
     unchanged: int = 0
     past_time: int = 0
     without_subject: int = 0
@@ -114,10 +110,7 @@ class ReencryptionResult:
     failures: Mapping[str, str] = field(default_factory=dict)
     payloads_staying: int = 0
 
-    encrypted = RenamedField[int]()
 
-
-@with_old_names("ClassificationCalls")
 class ClassificationCalls:
     """The methods of `client.classification`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -176,7 +169,9 @@ class ClassificationCalls:
         async for page in pages(fetch):
             total = ReencryptionResult(
                 **{
-                    each.name: _accumulate(getattr(total, each.name), page[each.name])
+                    each.name: _accumulate(
+                        getattr(total, each.name), page[each.metadata.get("json_key", each.name)]
+                    )
                     for each in fields(total)
                 }
             )

@@ -11,14 +11,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
-from thaiyyal._transport.decoding import decode, decode_all, lenient
+from thaiyyal._transport.decoding import decode, decode_all, json_key, lenient
 from thaiyyal._transport.paging import page_query
 
 _SCAN_TIMEOUT_S: Final = 120.0
@@ -36,12 +35,10 @@ class DataClass:
 
     name: str
     about: str
-    keep_s: float | None
+    retention_s: float | None = field(metadata=json_key("keep_s"))
     needs_reason: bool
     built_in: bool
     may_read: bool
-
-    retention_s = RenamedField[float | None]()
 
 
 @lenient
@@ -86,13 +83,10 @@ class ErasurePreview:
 
     found: ErasureCounts
     live: int
-    held: int
-    holds: Sequence[str]
+    on_legal_hold: int = field(metadata=json_key("held"))
+    legal_holds: Sequence[str] = field(metadata=json_key("holds"))
     shared: Sequence[Mapping[str, str | None]]
     fingerprint: str
-
-    on_legal_hold = RenamedField[int]()
-    legal_holds = RenamedField[Sequence[str]]()
 
 
 @lenient
@@ -125,7 +119,7 @@ class Erasure:
     by: str
     now: bool
     shared: bool
-    asked_at: str
+    requested_at: str = field(metadata=json_key("asked_at"))
     erased_at: str | None
     ended_at: str | None
     erased: ErasureCounts
@@ -135,8 +129,6 @@ class Erasure:
     may_withdraw: bool
     receipt: Mapping[str, Any] | None
 
-    requested_at = RenamedField[str]()
-
 
 @lenient
 @dataclass(frozen=True, slots=True)
@@ -144,14 +136,11 @@ class Scrub:
     """The last scrub of the voters' disks."""
 
     number: int
-    begun_at: str | None
+    started_at: str | None = field(metadata=json_key("begun_at"))
     next_at: str | None
     waits_for: tuple[ErasureBlocker, ...]
 
-    started_at = RenamedField[str | None]()
 
-
-@with_old_names("ErasureCalls")
 class ErasureCalls:
     """The methods of `client.erasure`. Each can raise `ApiError` or `Unreachable`."""
 

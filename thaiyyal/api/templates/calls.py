@@ -1,7 +1,7 @@
 """`client.templates`: creates and updates workflows from templates.
 
     assert (await client.templates.test("orders-to-sheet"))["passed"]
-    await client.templates.use("orders-to-sheet", workflow_id="nightly-orders", answers={"database": "shop"})
+    await client.templates.use("orders-to-sheet", workflow_id="nightly-orders", parameters={"database": "shop"})
     await client.templates.update("nightly-orders", choices={"*": "mine"})
 
 A template is named `NAME` or `CATALOGUE/NAME`. Results are the JSON objects of the HTTP API.
@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final, Literal, TypedDict, Unpack, cast
 from urllib.parse import quote
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.paging import all_items
 from thaiyyal._transport.pending import FIRST_WAIT_S
@@ -67,7 +66,6 @@ class TemplateUpdateOptions(TemplateUseOptions, total=False):
     force: bool
 
 
-@with_old_names("TemplateCalls")
 class TemplateCalls:
     """The methods of `client.templates`. Each can raise `ApiError` or `Unreachable`."""
 

@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from thaiyyal._aliases import RenamedField
-from thaiyyal._transport.decoding import computed, decode
+from thaiyyal._transport.decoding import computed, decode, json_key
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,11 +18,9 @@ class Partition:
     state: str
     why: str
     position: str | None
-    behind: int | None
+    lag: int | None = field(metadata=json_key("behind"))
     rate_per_s: float
     messages: int
-
-    lag = RenamedField[int | None]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +39,7 @@ class MessageTriggerStatus:
     state: str
     why: str
     rate_per_s: float
-    behind: int | None
+    lag: int | None = field(metadata=json_key("behind"))
     messages: int
     refused: int
     repeated: int
@@ -53,8 +50,6 @@ class MessageTriggerStatus:
     partitions: tuple[Partition, ...]
     warnings: tuple[str, ...] = ()
     possible_loss: Mapping[str, Any] | None = None
-
-    lag = RenamedField[int | None]()
 
 
 @dataclass(frozen=True, slots=True)

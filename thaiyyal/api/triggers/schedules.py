@@ -20,7 +20,6 @@ from datetime import date
 from typing import Any
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all, json_key
@@ -97,14 +96,12 @@ class Schedule:
     running: tuple[str, ...]
     waiting: int
     at_risk: str
-    address: str | None = None
+    webhook_url: str | None = field(default=None, metadata=json_key("address"))
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     trigger: MessageTriggerStatus | None = None
     backlog: int = 0
     """The number of `waiting` runs that are webhook deliveries or events delayed by a pause."""
     running_total: int = 0
-
-    webhook_url = RenamedField[str | None]()
 
     @property
     def zone(self) -> str:
@@ -149,7 +146,6 @@ class Calendar:
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
 
-@with_old_names("ScheduleCalls")
 class ScheduleCalls:
     """The methods of `client.schedules`. Each can raise `ApiError` or `Unreachable`."""
 

@@ -15,10 +15,9 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField
 from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import computed, decode, decode_all
+from thaiyyal._transport.decoding import computed, decode, decode_all, json_key
 from thaiyyal._transport.key_addresses import fixed_id
 
 _POLL_FIRST_S, _POLL_MAX_S = 0.05, 0.5
@@ -59,12 +58,10 @@ class Migration:
     moved: int
     refused: int
     ended: int
-    held: int
+    waiting: int = field(metadata=json_key("held"))
     refusals: tuple[MigrationGroup, ...]
     effects: tuple[MigrationGroup, ...]
     movable: Sequence[str] = ()  # In a dry run, the oldest 1,000 executions that could move.
-
-    waiting = RenamedField[int]()
 
 
 class MigrationCalls:

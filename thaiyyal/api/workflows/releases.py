@@ -1,6 +1,6 @@
 """`client.releases`: version labels, canary releases and rollbacks.
 
-    staged = await client.register_workflow(payload, workflow_id="order", hold=True)
+    staged = await client.register_workflow(payload, workflow_id="order", stage=True)
     await client.releases.release(f"order@{staged.version}", steps=[5, 25, 100], every_s=900)
     await client.releases.rollback("order", reason="wrong tax")
 
@@ -15,9 +15,8 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote
 
-from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import computed, decode
+from thaiyyal._transport.decoding import computed, decode, json_key
 from thaiyyal.api.executions.starts import Payload, parse_payload
 from thaiyyal.api.workflows.names import LIVE, VersionPin, split_name
 from thaiyyal.models import Compatibility, parse_compatibility
@@ -59,19 +58,16 @@ class CanaryStatistics:
     """
 
     version: int
-    judged: int
+    analyzed: int = field(metadata=json_key("judged"))
     bad: int
     failed: int
     dead_letters: int
     terminated: int
     slow: int
     refused: int
-    under_way: int
+    running: int = field(metadata=json_key("under_way"))
     earlier: int
     interval: Sequence[float]
-
-    analyzed = RenamedField[int]()
-    running = RenamedField[int]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +173,6 @@ class VersionProblems:
     unchecked: int
 
 
-@with_old_names("ReleaseCalls")
 class ReleaseCalls:
     """The methods of `client.releases`. Each can raise `ApiError` or `Unreachable`."""
 

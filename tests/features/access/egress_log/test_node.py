@@ -226,11 +226,11 @@ def test_a_caller_who_cannot_read_a_workflow_sees_none_of_its_entries(served, po
     with served.client() as admin:
         tokens = [admin.access.create_token("v", tenant=tenant).text for tenant in ("default", "other")]
     with SyncClient(served.address, token=tokens[0]) as viewer:
-        found = viewer.access.reach()
+        found = viewer.access.egress_log()
         assert "open" in {use["workflow"] for use in found["uses"]}
-        assert "closed" not in json.dumps([found, viewer.access.reach("closed")])
+        assert "closed" not in json.dumps([found, viewer.access.egress_log("closed")])
     with SyncClient(served.address, token=tokens[1]) as stranger:
-        assert stranger.access.reach()["uses"] == []
+        assert stranger.access.egress_log()["uses"] == []
 
 
 def test_entries_survive_a_restart_and_are_encrypted_if_values_are(tmp_path):

@@ -251,7 +251,7 @@ def test_a_trigger_of_a_revoked_token_stops_only_if_a_rule_forbids_it(tenant: Te
         admin.register_workflow(PLAIN, workflow_id="payout")
         art = admin.access.create_token("art", role="author")
         with SyncClient(tenant.address, token=art.text) as author:
-            url = author.schedules.put("hook", {"workflow": "payout", "when": {"hook": True}}).address
+            url = author.schedules.put("hook", {"workflow": "payout", "when": {"hook": True}}).webhook_url
             author.schedules.put("event", {"workflow": "payout", "when": {"event": "paid"}})
         admin.access.revoke_token(art.id)
 

@@ -377,7 +377,7 @@ async def test_the_audit_log_records_who_was_denied(guarded: Served, tokens: Tok
 async def test_an_admin_of_one_tenant_reads_its_own_audit_records(guarded: Served, tokens: Tokens) -> None:
     for name in ("default", "acme"):
         async with Client(guarded.address, token=tokens.text_of("admin", name)) as client:
-            await client.values.put("audited", 1)
+            await client.kv.put("audited", 1)
     for name, seen in (("acme", ["acme"]), ("*", ["acme", "default"])):
         _, answer = await send_request(guarded, tokens.text_of("admin", name), "/v1/audit?target=audited")
         assert [record["tenant"] for record in answer["records"]] == seen

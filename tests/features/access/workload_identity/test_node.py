@@ -177,7 +177,7 @@ def test_every_identity_verifies_during_key_rotation(served, tmp_path):
 def test_a_key_that_has_leaked_is_withdrawn_at_once_and_the_audit_log_has_it(served, tmp_path):
     _, before = names_of(served, tmp_path)
     with served.client() as client:
-        assert [key["status"] for key in client.access.rotate_identity(at_once=True)["keys"]] == ["signs"]
+        assert [key["status"] for key in client.access.rotate_identity(immediately=True)["keys"]] == ["signs"]
     _, after = names_of(served, tmp_path)
     verifier = Verifier(served)
     assert verifier.name_in(after).endswith("/pay_out")

@@ -59,43 +59,43 @@ async def test_a_call_that_needs_approval_raises_an_error_that_names_the_approve
         ):
             with pytest.raises(ApprovalRequired, check=transcribed("payout", "finance", "rq-")) as waits:
                 await call
-            found = await art.decisions.get(waits.value.request)
-            assert (waits.value.waits_for, waits.value.thing) == (("1 of finance",), "workflow payout")
-            assert (found.until, found.status, found.may_agree) == (waits.value.until, "waiting", False)
+            found = await art.approvals.get(waits.value.request)
+            assert (waits.value.waits_for, waits.value.resource) == (("1 of finance",), "workflow payout")
+            assert (found.until, found.status, found.may_approve) == (waits.value.until, "waiting", False)
         assert (await art.get_workflow("payout")).version == 1
 
 
 async def test_a_call_is_executed_once_it_is_approved(node: ApprovalsNode) -> None:
     async with node.client("art", "authors") as art, node.client("fay", "finance") as fay:
         request = await request_change(art)
-        waiting = asyncio.create_task(art.decisions.wait(request))
-        [mine], _ = await fay.decisions.list()
-        assert (mine.id, mine.by, mine.operation, mine.may_agree) == (
+        waiting = asyncio.create_task(art.approvals.wait(request))
+        [mine], _ = await fay.approvals.list()
+        assert (mine.id, mine.by, mine.operation, mine.may_approve) == (
             request,
             "jwt:art",
             "registerWorkflow",
             True,
         )
-        shown = await fay.decisions.get(request)
+        shown = await fay.approvals.get(request)
         assert shown.raw["before"] == workflow("1")
         assert shown.raw["request"]["body"]["workflow"] == workflow("2")
-        done = await fay.decisions.agree(request, comment="as discussed")
+        done = await fay.approvals.approve(request, comment="as discussed")
         assert (done.status, done.waits_for, done.has_ended) == ("done", (), True)
         assert (await waiting).raw["agreed"][0]["comment"] == "as discussed"
         assert (await art.get_workflow("payout")).version == 2
-        assert await fay.decisions.list() == ((), ())
-        assert [each.id for each in (await fay.decisions.list(all=True))[0]] == [request]
+        assert await fay.approvals.list() == ((), ())
+        assert [each.id for each in (await fay.approvals.list(all=True))[0]] == [request]
 
 
 async def test_a_rejected_or_withdrawn_call_is_not_executed(node: ApprovalsNode) -> None:
     async with node.client("art", "authors") as art, node.client("fay", "finance") as fay:
-        refused = await fay.decisions.refuse(await request_change(art), comment="too much")
+        refused = await fay.approvals.reject(await request_change(art), comment="too much")
         assert (refused.status, refused.outcome) == ("refused", transcribed("jwt:fay"))
         request = await request_change(art, "3")
         with pytest.raises(ApiError, match="forbidden"):
-            await fay.decisions.withdraw(request)
-        assert (await art.decisions.wait(request, timeout_s=0.01)).status == "waiting"
-        assert (await art.decisions.withdraw(request)).status == "withdrawn"
+            await fay.approvals.withdraw(request)
+        assert (await art.approvals.wait(request, timeout_s=0.01)).status == "waiting"
+        assert (await art.approvals.withdraw(request)).status == "withdrawn"
         assert (await art.get_workflow("payout")).version == 1
 
 
@@ -104,11 +104,11 @@ async def test_the_sync_client_supports_change_requests(node: ApprovalsNode) -> 
         with SyncClient(node.address, token=token("art", "authors"), retry=ONCE) as art:
             with pytest.raises(ApprovalRequired) as waits:
                 art.start(workflow_id="payout")
-            [mine], _ = art.decisions.list()
-            assert mine == art.decisions.list()[0][0]
-            assert art.decisions.get(mine.id).id == waits.value.request
-            art.decisions.withdraw(mine.id)
-            return art.decisions.wait(mine.id).status
+            [mine], _ = art.approvals.list()
+            assert mine == art.approvals.list()[0][0]
+            assert art.approvals.get(mine.id).id == waits.value.request
+            art.approvals.withdraw(mine.id)
+            return art.approvals.wait(mine.id).status
 
     assert await asyncio.to_thread(work) == "withdrawn"
 
@@ -124,7 +124,7 @@ def test_the_id_of_an_approval_leads_to_its_signal(signal: str) -> None:
 def requester_client(node: ApprovalsNode, group: str = "authors", address: str = "", **when: Any) -> Client:
     retry = RetrySettings(delay_first_s=0.001)
     return Client(
-        address or node.address, token=token("art", group), retry=retry, when_held=ApprovalOptions(**when)
+        address or node.address, token=token("art", group), retry=retry, approval=ApprovalOptions(**when)
     )
 
 
@@ -138,7 +138,7 @@ async def call_and_decide(
         node.client("fay", "finance") as fay,
     ):
         waiting = asyncio.ensure_future(call(art))
-        await getattr(fay.decisions, verb)((await requests.get()).request, comment="so")
+        await getattr(fay.approvals, verb)((await requests.get()).request, comment="so")
         return await waiting
 
 
@@ -175,7 +175,7 @@ async def test_a_waiting_client_gets_the_response_of_its_call(node: ApprovalsNod
 async def test_a_long_response_is_complete_although_the_cluster_stores_only_part_of_it(
     node: ApprovalsNode,
 ) -> None:
-    kept = await call_and_decide(node, lambda art: art.values.put("long", "x" * 20_000), group="operators")
+    kept = await call_and_decide(node, lambda art: art.kv.put("long", "x" * 20_000), group="operators")
     assert (kept.revision > 0, kept.value) == (True, "x" * 20_000)
 
 
@@ -186,15 +186,15 @@ async def test_a_waiting_client_gets_an_error_on_rejection(node: ApprovalsNode) 
 
 async def test_a_timeout_leaves_the_request_open(node: ApprovalsNode) -> None:
     async with requester_client(node, wait=True, timeout_s=0.01) as art:
-        assert (await art.decisions.get(await request_change(art))).status == "waiting"
+        assert (await art.approvals.get(await request_change(art))).status == "waiting"
 
 
 async def test_an_urgent_call_proceeds_if_its_rule_allows_it(node: ApprovalsNode) -> None:
     def work() -> None:
         when = ApprovalOptions(urgent="INC-812")
-        with SyncClient(node.address, token=token("art", "authors"), when_held=when) as art:
+        with SyncClient(node.address, token=token("art", "authors"), approval=when) as art:
             assert art.register_workflow(workflow("1"), workflow_id="wages").version == 1
-            assert [each.urgent for each in art.decisions.list()[0]] == ["INC-812"]
+            assert [each.urgent for each in art.approvals.list()[0]] == ["INC-812"]
             with pytest.raises(ApprovalRequired) as waits:
                 art.start(workflow_id="payout")
             assert "@urgent" in waits.value.not_urgent
@@ -225,7 +225,7 @@ async def test_a_call_whose_response_was_lost_creates_one_request(
     ):
         with pytest.raises(ApprovalRequired):
             await call(art, id)
-        assert (statuses, len((await art.decisions.list())[0])) == ([], 1)
+        assert (statuses, len((await art.approvals.list())[0])) == ([], 1)
 
 
 async def test_a_key_that_is_invalid_in_a_header_still_deduplicates(node: ApprovalsNode) -> None:
@@ -246,7 +246,7 @@ async def test_repeating_a_rejected_start_reports_the_rejection(node: ApprovalsN
     async with node.client("art", "authors") as art, node.client("fay", "finance") as fay:
         with pytest.raises(ApprovalRequired):
             await art.start(workflow_id="payout", idempotency_key="order-1")
-        await fay.decisions.refuse("rq-1")
+        await fay.approvals.reject("rq-1")
         with pytest.raises(ChangeRequestNotExecuted, match="refused"):
             await art.start(workflow_id="payout", idempotency_key="order-1")
 
@@ -308,8 +308,8 @@ async def test_a_resent_call_whose_response_is_lost_needs_no_second_approval(
     monkeypatch.setattr(node.decisions, "_execute_resent", loses)
     tasks: list[asyncio.Task[Any]] = []
     when = ApprovalOptions(wait=True, on_wait=agree)
-    async with Client(node.address, token=token("pat", "authors", "partners"), when_held=when) as pat:
+    async with Client(node.address, token=token("pat", "authors", "partners"), approval=when) as pat:
         with pytest.raises(ResponseLost):
-            await pat.schedules.new_address("hook")
-        assert [each.status for each in (await pat.decisions.list(all=True))[0]] == ["withdrawn", "done"]
+            await pat.schedules.rotate_url("hook")
+        assert [each.status for each in (await pat.approvals.list(all=True))[0]] == ["withdrawn", "done"]
     await asyncio.gather(*tasks)

@@ -59,7 +59,7 @@ async def waiting_loop(it: ApprovalsNode, count: int) -> str:
 
 
 async def approvals_for(client: Client) -> dict[str, Approval]:
-    _, approvals = await client.decisions.list()
+    _, approvals = await client.approvals.list()
     return {each.execution_id: each for each in approvals}
 
 
@@ -88,11 +88,14 @@ async def test_an_approval_is_not_listed_for_its_starter_or_for_those_who_have_d
     both = await waiting(it, "expense", needed=2, not_starter=True)
     async with it.client("art", "authors") as art, it.client("ann", "operators") as ann:
         assert await approvals_for(art) == {}
-        assert ((await approvals_for(ann))[both].agreed, (await approvals_for(ann))[both].missing) == ((), 2)
+        assert ((await approvals_for(ann))[both].approved_by, (await approvals_for(ann))[both].missing) == (
+            (),
+            2,
+        )
         await ann.signal(both, "approval:boss", {"approved": True})
         assert await approvals_for(ann) == {}
     async with it.client("bob", "operators") as bob:
-        assert ((await approvals_for(bob))[both].agreed, (await approvals_for(bob))[both].missing) == (
+        assert ((await approvals_for(bob))[both].approved_by, (await approvals_for(bob))[both].missing) == (
             ("jwt:ann",),
             1,
         )

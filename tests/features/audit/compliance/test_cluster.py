@@ -30,8 +30,8 @@ def test_a_worker_answers_and_another_leader_makes_the_same_report(tmp_path):
         with worker.client(attempts_max=30) as client, voter.client(attempts_max=30) as admin:
             stays, goes = (f"token:{admin.access.create_token(name).id}" for name in "ab")
             with pytest.raises(ApiError, check=transcribed()):
-                client.compliance.answer_review(keep=[stays])
-            admin.compliance.answer_review(keep=[stays], take_away=[goes])
+                client.compliance.submit_review(confirm=[stays])
+            admin.compliance.submit_review(confirm=[stays], revoke=[goes])
             before = client.compliance.report("soc2", *period)
             cluster.leader().kill()
             cluster.leader()

@@ -48,7 +48,7 @@ class Shop:
 
     def wait_held(self, point: Breakpoint, id: str, steps: int = 1) -> None:
         def count() -> int:
-            return sum(each.execution_id == id for each in self.client.breakpoints.get(point.id).held)
+            return sum(each.execution_id == id for each in self.client.breakpoints.get(point.id).paused)
 
         eventually(lambda: count() == steps, what="that it is held", every_s=0.01)
 
@@ -177,7 +177,7 @@ def test_the_debugger_opens_at_the_paused_step_and_continues_each_iteration_as_d
 
 def test_forking_a_paused_execution_warns_that_the_origin_will_run_too(shop: Shop) -> None:
     shop.order("forked")
-    id = shop.held(shop.client.breakpoints.add("forked", "charge", most=1), total=3)
+    id = shop.held(shop.client.breakpoints.add("forked", "charge", paused_max=1), total=3)
     assert script(shop.node, id, "fork")[0] == 2
     status, _, err = script(shop.node, id, "fork --yes")
     assert (status, f"thaiyyal-node executions cancel {id}" in err) == (0, True), err
@@ -189,14 +189,14 @@ def test_a_viewer_can_only_read_and_another_tenant_finds_nothing(shop: Shop) -> 
     point = shop.client.breakpoints.add("rights", "charge")
     id = shop.held(point, total=1)
     with shop.as_role("viewer") as viewer, shop.as_role("admin", "other") as stranger:
-        assert viewer.breakpoints.get(point.id).held[0].execution_id == id
+        assert viewer.breakpoints.get(point.id).paused[0].execution_id == id
         assert stranger.breakpoints.list() == ()
         assert refusal(stranger.breakpoints.get, point.id).status == 404
         for calls, status in ((viewer.breakpoints, 403), (stranger.breakpoints, 404)):
             assert refusal(calls.add, "rights", "charge").status == status
             assert refusal(calls.extend, point.id, for_s=9).status == status
             assert refusal(calls.remove, point.id).status == status
-            assert refusal(calls.go_on, id).status == status
+            assert refusal(calls.resume, id).status == status
     assert shop.sink.of("rights") == []
 
 
@@ -212,13 +212,13 @@ def test_a_breakpoint_cannot_bypass_an_approval(shop: Shop) -> None:
         points = [operator.breakpoints.add("approved", each) for each in ("boss", "charge")]
         id = shop.held(points[0], total=100)
         assert refusal(operator.skip, id, "boss", {"approved": True}).code == "not_an_approver"
-        assert refusal(operator.breakpoints.go_on, id, input={"total": 1}).detail == transcribed()
-        operator.breakpoints.go_on(id)
+        assert refusal(operator.breakpoints.resume, id, input={"total": 1}).detail == transcribed()
+        operator.breakpoints.resume(id)
         approver = Person(shop.node, Authorization=f"Bearer {token.text}")
         approver.post(f"/v1/executions/{id}/signals/approval:boss", payload={"approved": True})
         shop.wait_held(points[1], id)
-        assert refusal(operator.breakpoints.go_on, id, input={"total": 9000}).detail == transcribed("boss")
-        operator.breakpoints.go_on(id)
+        assert refusal(operator.breakpoints.resume, id, input={"total": 9000}).detail == transcribed("boss")
+        operator.breakpoints.resume(id)
     assert shop.sent("approved", id) == [{"total": 100}]
 
 
@@ -253,12 +253,12 @@ def test_with_a_four_eyes_policy_pausing_and_continuing_wait_for_approval(shop: 
     with shop.as_role("operator") as operator:
         request = request_of(operator.breakpoints.add, "guarded", "charge")
         assert operator.breakpoints.list(workflow_id="guarded") == ()
-        shop.client.decisions.agree(request)
+        shop.client.approvals.approve(request)
         [point] = eventually(lambda: operator.breakpoints.list(workflow_id="guarded"), what="it")
         id = shop.held(point, total=1)
         request_of(operator.breakpoints.extend, point.id, for_s=9000)
         request_of(operator.breakpoints.remove, point.id)
-        request = request_of(operator.breakpoints.go_on, id, input={"total": 2})
-        assert len(operator.breakpoints.get(point.id).held) == 1
-        shop.client.decisions.agree(request)
+        request = request_of(operator.breakpoints.resume, id, input={"total": 2})
+        assert len(operator.breakpoints.get(point.id).paused) == 1
+        shop.client.approvals.approve(request)
     assert shop.sent("guarded", id) == [{"total": 2}]

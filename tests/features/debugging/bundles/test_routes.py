@@ -303,7 +303,7 @@ def test_the_search_finds_a_sentinel_in_each_encoding():
 
 def test_only_the_named_values_of_the_execution_itself_are_unredacted(admin, order):
     with SyncClient(admin.node.address) as client:
-        file = client.bundle(order[-12:], values=["node.price", "node.order.rows[1]"], logs=True)
+        file = client.debug_bundle(order[-12:], values=["node.price", "node.order.rows[1]"], logs=True)
     bundle = unpack_bundle(file)
     [child] = bundle.sources.keys() - {order}
     assert (bundle.id, bundle.values, bundle.logs) == (order, ("node.price", "node.order.rows[1]"), {})

@@ -218,7 +218,7 @@ def test_a_value_that_is_encrypted_later_is_not_served_from_the_process_cache(cl
     path = f"/v1/executions/{admin.run('late', {'who': ANN})['id']}/at/last"
     assert viewer.get(path)["final_output"] == ANN
     with cluster.leader().client() as client:
-        client.marks.put("late", subjects=["inputs.who"])
-        assert client.marks.reseal("late").sealed == 1
+        client.classification.put("late", subjects=["inputs.who"])
+        assert client.classification.reclassify("late").encrypted == 1
     with pytest.raises(Refused, match="409 not_recorded"):
         viewer.get(path)

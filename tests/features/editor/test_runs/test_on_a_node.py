@@ -397,10 +397,10 @@ def test_the_client_and_the_cli_start_test_runs(bench: EditorClient, sink: Ledge
         {"ask": GET, "half": "input / 2", "pay": post(sink.url("pay"))}, "ask>half>pay", pins={"ask": 8}
     )
     with bench.node.client() as client:
-        assert client.trials.look(flow, "pay").names["input"] == 4
-        assert client.trials.evaluate(flow, "pay", "{{ input }} baht", template=True).value == "4 baht"
-        assert client.trials.evaluate(flow, "pay", "1 +").position == 3
-        assert client.trials.run(flow, "half").results == {"half": 4}
+        assert client.test_runs.scope(flow, "pay").names["input"] == 4
+        assert client.test_runs.evaluate(flow, "pay", "{{ input }} baht", template=True).value == "4 baht"
+        assert client.test_runs.evaluate(flow, "pay", "1 +").position == 3
+        assert client.test_runs.run(flow, "half").results == {"half": 4}
     file = tmp_path / "flow.json"
     file.write_text(json.dumps(flow))
     done = run_cli("workflows", "test-step", str(file), "half", node=bench.node)

@@ -83,8 +83,8 @@ def test_the_pure_python_steps_of_the_node_run(bench: EditorClient) -> None:
     workflow = flow(post("get"), step("twice", "double", by=2), edges="get>twice")
     with SyncClient(bench.node.address) as client:
         sample = {"results": {"get": 4}, "expect": 9}
-        verdict = client.trials.on_sample(workflow, sample, idempotency_key="once")
-        assert client.trials.on_sample(workflow, sample, idempotency_key="once") == verdict
+        verdict = client.test_runs.on_sample(workflow, sample, idempotency_key="once")
+        assert client.test_runs.on_sample(workflow, sample, idempotency_key="once") == verdict
     assert not verdict.passed
     assert verdict.differences == [
         {"place": "expect", "message": "expected 9, found 8", "expected": 9, "found": 8}
@@ -106,7 +106,7 @@ def test_an_invalid_sample_is_rejected_and_other_executions_have_no_verdict(benc
     tags = {"trial": "*", "sample": "-"}
     other = bench.post("executions", workflow=flow(step("n", "number", value=1)), tags=tags, wait_s=30)
     with SyncClient(bench.node.address) as client, pytest.raises(ApiError, check=transcribed()):
-        client.trials.verdict(other["id"])
+        client.test_runs.verdict(other["id"])
 
 
 def test_a_sample_run_requires_the_templates_feature_level() -> None:

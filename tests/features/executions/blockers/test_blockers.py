@@ -30,7 +30,9 @@ def summary(blocker):
 
 def webhook(tenant, client, **definition):
     client.register_workflow(APPROVAL, workflow_id="order")
-    url = client.schedules.put("orders", {"workflow": "order", "when": {"hook": True}, **definition}).address
+    url = client.schedules.put(
+        "orders", {"workflow": "order", "when": {"hook": True}, **definition}
+    ).webhook_url
 
     def deliver():
         with urlopen(

@@ -20,7 +20,6 @@ from tests.scenario.language_v2.test_execution import edges, node
 from tests.support.nodes.embedded_node import Tenant
 from tests.waiting import eventually
 from thaiyyal import ApiError
-from thaiyyal._transport.connection import ClusterConnection
 
 YES = '{"approved": true}'
 
@@ -59,7 +58,7 @@ def test_a_repeated_command_does_not_approve_the_next_item(tenant: Tenant) -> No
         assert tenant.cli(*suggested).returncode == 0
         reason_at(tenant, id, 2)
         assert tenant.cli(*suggested).returncode != 0
-        assert client.decisions.question(f"{id}/boss@2").status == "waiting"
+        assert client.approvals.details(f"{id}/boss@2").status == "waiting"
 
 
 def post(tenant: Tenant, link: str, **decision: Any) -> int:
@@ -84,7 +83,7 @@ def test_identical_requests_to_the_links_of_two_iterations_both_count(tenant: Te
         ).id
         for index in range(2):
             reason_at(tenant, id, index)
-            link = str(client.at(id, path=[index], step="inside").step_values.gave)
+            link = str(client.at(id, path=[index], step="inside").step_values.result)
             assert [post(tenant, link, status="paid") for _ in range(2)] == [200, 200]
         assert client.wait(id, timeout_s=20).status == "completed"
 
@@ -95,7 +94,7 @@ def test_a_link_to_a_plain_approval_decides_only_its_own_item(tenant: Tenant) ->
 
         def link(index: int) -> str:
             reason_at(tenant, id, index)
-            return str(client.at(id, path=[index], step="inside").step_values.gave)
+            return str(client.at(id, path=[index], step="inside").step_values.result)
 
         first = link(0)
         assert post(tenant, first, approved=True) == 200
@@ -120,7 +119,7 @@ def test_a_repeated_request_does_not_approve_the_next_item(tenant: Tenant, more:
         with pytest.raises(ApiError) as refused:
             client.signal(id, "approval:boss", {"approved": True})
         assert refused.value.code == "path_required"
-        assert client.decisions.question(f"{id}/boss@1").status == "waiting"
+        assert client.approvals.details(f"{id}/boss@1").status == "waiting"
 
 
 @pytest.mark.parametrize("bound", [LinkClaims(), LinkClaims(round=("boss", (1,)))], ids=["0.22.0", "current"])
@@ -132,20 +131,3 @@ def test_a_replay_returns_the_recorded_link_of_a_round(bound: LinkClaims) -> Non
         ReplaySignedLinks("e1", lambda: [codec.encode(recorded)]).of(plan, step, (1,))("approval:boss")
         == recorded
     )
-
-
-def test_the_cli_sends_signals_to_a_node_without_require_path(
-    tenant: Tenant, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    call = ClusterConnection.call
-
-    async def as_before(self: ClusterConnection, method: str, path: str, **options: Any) -> Any:
-        if "require_path" in (options.get("body") or {}):
-            options["body"] = {**options["body"], "unknown": True}
-        return await call(self, method, path, **options)
-
-    with tenant.client() as client:
-        id = client.start({"language": 2, "nodes": [node("boss", "approval")], "edges": []}).id
-        monkeypatch.setattr(ClusterConnection, "call", as_before)
-        assert tenant.cli("executions", "signal", id, "approval:boss", "--payload", YES).returncode == 0
-        assert client.get(id, wait_s=20).status == "completed"

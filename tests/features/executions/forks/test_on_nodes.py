@@ -114,7 +114,7 @@ def test_a_fork_is_reencrypted_with_its_origin_and_leaves_no_plaintext(admin, tm
     held = fork_in_iteration(admin, origin, 2, paused=True)
     admin.post(at(held, "/terminate"))
     with admin.node.client() as client:
-        client.marks.put("plain", inputs={"all": "health"})
+        client.classification.put("plain", inputs={"all": "health"})
         with pytest.raises(Refused, match=r"409.*reclassify"):
             admin.post(at(origin, "/fork"), at=5, inputs={"all": [who]})
     assert run_cli("privacy", "reclassify", "plain", node=admin.node).stdout == "3 executions re-encrypted\n"

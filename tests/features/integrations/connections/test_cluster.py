@@ -235,7 +235,7 @@ def test_an_approver_sees_the_fields_without_the_secrets(voter, client, echo):
         assert "/v2" in seen
         assert "token-" not in seen
         assert requester.connections.test("held", change).nodes, "a test waits for nobody"
-        other.decisions.agree(held.value.request)
+        other.approvals.approve(held.value.request)
         assert requester.connections.set("held", change).fields == {"base_url": change["base_url"]}
 
 

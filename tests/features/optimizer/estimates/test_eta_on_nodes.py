@@ -38,7 +38,7 @@ def test_the_api_client_graphql_and_cli_report_an_eta(tmp_path):
         run_all(client, "order", [{"rest": "10ms"}] * 20)
         started = client.start(workflow_id="order", inputs={"rest": "1h"})
         assert "expected_end" not in started.raw
-        end = eventually(lambda: client.get(started.id).expected_end, what="an expected end")
+        end = eventually(lambda: client.get(started.id).eta, what="an expected end")
         for each in (end.earliest, end.latest):
             assert (
                 3599
@@ -111,11 +111,11 @@ def test_a_drain_has_an_eta_and_every_node_reports_execution_etas(tmp_path):
             client.terminate(slow.id)
             client.cluster.pause(cluster.ids["v0"])
             started = client.start(workflow_id="work", inputs={"slow": 40})
-            eventually(lambda: client.get(started.id).expected_end, timeout_s=12, what="an expected end")
+            eventually(lambda: client.get(started.id).eta, timeout_s=12, what="an expected end")
             client.cluster.pause(cluster.ids["v0"], on=False)
             client.cluster.drain(cluster.ids["w0"])
             eventually(
-                lambda: any(each.expected_empty for each in client.cluster.members()),
+                lambda: any(each.drain_eta for each in client.cluster.members()),
                 timeout_s=12,
                 what="a range",
             )

@@ -50,7 +50,7 @@ async def test_auto_mode_does_not_reapply_a_reverted_change_even_with_another_va
     await rig.calls.set_auto("order", True)
     await rig.settle()
     for _ in range(3):
-        await rig.art.releases.go_on("order")
+        await rig.art.releases.resume("order")
     await rig.settle()
     await rig.art.register_workflow(order(), workflow_id="order")
     await rig.find(found("a", value=5, weight=1000))
@@ -109,7 +109,7 @@ async def test_auto_mode_does_nothing_that_its_user_may_not_do_alone(rig, rule):
 
 async def test_an_operator_cannot_enable_auto_mode(rig):
     async with rig.node.client("otto", "operators") as otto:
-        await refused(otto.optimizing.set_auto("order", True), "forbidden")
+        await refused(otto.optimizer.set_auto("order", True), "forbidden")
 
 
 @pytest.mark.parametrize("end", ["revoked", "demoted", "absent"])
@@ -119,7 +119,7 @@ async def test_auto_mode_and_its_release_end_when_its_user_loses_permission(rig,
         CreateApiToken(ApiToken("ci", b"x", "ci", "default", "author", now, now + 60 * DAY))
     )
     async with rig.node.client("ci", "authors", *["inside"] * (end == "revoked")) as ci:
-        await ci.optimizing.set_auto("order", True)
+        await ci.optimizer.set_auto("order", True)
     rig.wait(29 * DAY)
     await rig.find(found("a"))
     await rig.settle()

@@ -45,7 +45,7 @@ def run(client, id, moods):
 def suggested(client, id, title):
     def look():
         return next(
-            (s["number"] for s in client.optimizing.look(id)["suggestions"] if title in s["title"]), None
+            (s["number"] for s in client.optimizer.analyze(id)["suggestions"] if title in s["title"]), None
         )
 
     return eventually(look, what=title)
@@ -60,7 +60,7 @@ def planted(client, id):
 def under_load(client, id, moods, until=lambda view: view["outcomes"]):
     """Run executions until `until` holds. Return the last view and the number of executions by version."""
     versions, deadline = Counter(), time.monotonic() + 240
-    while not until(view := client.optimizing.suggestions(id)):
+    while not until(view := client.optimizer.suggestions(id)):
         assert time.monotonic() < deadline, view["trying"]
         versions += run(client, id, moods)
         time.sleep(0.5)  # Canary analysis runs once a second.
@@ -76,7 +76,7 @@ def test_a_good_change_reaches_100_percent_and_a_bad_one_is_rolled_back_in_the_f
     with served.client() as client:
         numbers = {id: planted(client, id) for id in ("good", "bad")}
         for id, number in numbers.items():
-            client.optimizing.try_out(id, [number], **TERMS)
+            client.optimizer.start_experiment(id, [number], **TERMS)
         # The service has changed since the analysis: a retry now fixes the error.
         view, versions = under_load(client, "bad", ["hiccup"] * 60)
         assert view["outcomes"][0]["outcome"] == "turned_back"
@@ -103,7 +103,9 @@ def test_a_change_that_is_only_slower_is_rolled_back_in_the_first_stage(served):
         for _ in range(10):
             run(client, "slower", ["well"] * 12)
         run(client, "slower", ["hangs"] * 10)
-        client.optimizing.try_out("slower", [suggested(client, "slower", "timeout 5s -> 1s")], **TERMS)
+        client.optimizer.start_experiment(
+            "slower", [suggested(client, "slower", "timeout 5s -> 1s")], **TERMS
+        )
         view, versions = under_load(client, "slower", ["slow"] * 40)
         print(view["outcomes"][0]["text"], versions)
         assert view["outcomes"][0]["outcome"] == "worse"
@@ -117,7 +119,7 @@ def test_auto_mode_starts_a_release_for_a_new_suggestion(served):
         client.register_workflow(ORDER, workflow_id="alone")
         for _ in range(4):
             run(client, "alone", ["well"] * 15 + ["hangs"] + ["well"] * 15)
-        client.optimizing.set_auto("alone", True)
+        client.optimizer.set_auto("alone", True)
         suggested(client, "alone", "timeout 5s -> ")
         release = eventually(lambda: client.releases.labels("alone").running, what="a release")
         assert (release.share, release.reason.startswith("auto: suggestion 1")) == (5, True)
@@ -134,10 +136,10 @@ def test_a_pipeline_applies_its_folder_while_a_suggestion_is_tried(served, tmp_p
     cli("apply")
     with served.client() as client:
         run(client, "kept", USUAL)
-        client.optimizing.try_out("kept", [suggested(client, "kept", "do not retry")])
+        client.optimizer.start_experiment("kept", [suggested(client, "kept", "do not retry")])
         cli("plan", "--check")
         cli("apply")
-        assert client.optimizing.suggestions("kept")["trying"] is not None
+        assert client.optimizer.suggestions("kept")["trying"] is not None
         file.write_text(json.dumps(json.loads(ORDER) | {"facts": {"mood": "inputs.mood"}}))
         cli("apply")
         view, _ = under_load(client, "kept", USUAL[:2])
@@ -158,7 +160,7 @@ def test_an_experiment_survives_a_killed_leader_in_every_stage(tmp_path):
 
         numbers = {id: planted(client, id) for id in ("good", "bad")}
         for id, number in numbers.items():
-            client.optimizing.try_out(id, [number], **TERMS | {"every_s": 3})
+            client.optimizer.start_experiment(id, [number], **TERMS | {"every_s": 3})
         kill_the_leader()
         view, _ = under_load(client, "bad", ["hiccup"] * 60)
         assert (view["outcomes"][0]["outcome"], view["version"]) == ("turned_back", 1)

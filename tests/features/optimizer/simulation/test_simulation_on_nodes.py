@@ -38,7 +38,7 @@ def test_work_of_other_tenants_is_simulated_but_hidden_and_a_forbidden_workflow_
                     acme.wait(each.id)
                 own.wait(blocking.id)
                 wait_fresh(voter)
-                answer = acme.optimizing.what_if("order", slots=2)
+                answer = acme.optimizer.what_if("order", slots=2)
                 assert (answer["executions"], answer["workers"]) == (20, 1 + IS_SOAK), answer
                 waited_s = answer["replayed"]["p95_s"]
                 assert waited_s > 0.5 or waited_s > answer["recorded"]["p95_s"] / 2, answer
@@ -49,4 +49,4 @@ def test_work_of_other_tenants_is_simulated_but_hidden_and_a_forbidden_workflow_
                 # A voter applies new rules at once. A worker caches the old ones for up to REMEMBER_S.
                 time.sleep(0 if asked is voter else CACHE_TTL_S)
                 with pytest.raises(ApiError, check=transcribed()):
-                    acme.optimizing.what_if("order", slots=2)
+                    acme.optimizer.what_if("order", slots=2)

@@ -57,7 +57,7 @@ def started(node: EmbeddedNode, workflow: dict[str, Any], wait_s: float = 20, id
 
 
 def masked_bundle(node: EmbeddedNode, author: SyncClient, workflow: dict[str, Any]) -> DebugBundle:
-    bundle = unpack_bundle(author.bundle(started(node, workflow), values=["*"]))
+    bundle = unpack_bundle(author.debug_bundle(started(node, workflow), values=["*"]))
     assert bundle.masked == ("[personal]",)
     return bundle
 

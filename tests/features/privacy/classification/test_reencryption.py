@@ -84,9 +84,9 @@ def test_reencrypted_values_read_the_same_and_leave_no_plaintext_on_disk(served:
     before = [served.request("GET", path) for path in paths]
     with served.client() as client:
         with pytest.raises(ApiError, check=transcribed()):
-            client.marks.reseal("all")
-        client.marks.put("all", subjects=["inputs.who"], inputs={"big": "health"})
-        assert client.marks.reseal("all", dry_run=True).sealed == 3
+            client.classification.reclassify("all")
+        client.classification.put("all", subjects=["inputs.who"], inputs={"big": "health"})
+        assert client.classification.reclassify("all", dry_run=True).encrypted == 3
         assert [viewer("GET", path) for path in paths] == before
         assert get(served, ids[0], "/at/1")["inputs"]["who"] == WHO
         done = run_cli("privacy", "reclassify", "all", node=served)
@@ -98,8 +98,8 @@ def test_reencrypted_values_read_the_same_and_leave_no_plaintext_on_disk(served:
         with pytest.raises(HTTPError, match="409"):
             get(served, ids[0], "/at/1")
         assert viewer("GET", paths[2])["inputs"] == {"who": "[personal]", "big": "[health]", "amount": 40}
-        again = client.marks.reseal("all")
-        assert (again.sealed, again.unchanged) == (0, 3)
+        again = client.classification.reclassify("all")
+        assert (again.encrypted, again.unchanged) == (0, 3)
         client.erasure.erase(WHO, why="asked")
     eventually(lambda: WHO not in json.dumps([served.request("GET", path) for path in paths]), what="erased")
 
@@ -119,8 +119,8 @@ def test_a_retry_resumes_at_the_failed_item(served: EmbeddedNode, tmp_path: Path
     assert failed["status"] == "failed"
     once = (tmp_path / "0").read_bytes()
     with served.client() as client:
-        client.marks.put("loop", inputs={"all": "health"})
-        assert client.marks.reseal("loop").sealed == 1
+        client.classification.put("loop", inputs={"all": "health"})
+        assert client.classification.reclassify("loop").encrypted == 1
     served.request("POST", f"/v1/executions/{failed['id']}/retry", {})
     assert get(served, failed["id"])["final_output"]["results"] == ["a", "b"]
     assert (tmp_path / "0").read_bytes() == once
@@ -139,7 +139,7 @@ def test_a_retry_continues_a_while_loop_with_its_value(served: EmbeddedNode, tmp
     )
     failed = run(served, name, person={"who": who})
     with served.client() as client:
-        client.marks.put(name, inputs={"person": "health"})
+        client.classification.put(name, inputs={"person": "health"})
     assert run_cli("privacy", "reclassify", name, node=served).returncode == 0
     assert found_in_files(served.data_dir, who) == []
     served.request("POST", f"/v1/executions/{failed['id']}/retry", {})
@@ -157,13 +157,13 @@ def test_a_loop_value_is_encrypted_when_its_data_class_is_created_after_the_exec
         older.setattr("node.features.privacy.protection.guard.check_classes_exist", lambda *_: None)
         register(served, "wages", each, body, edges="each>pay>item")
     with served.client() as client:
-        client.marks.put("wages", subjects=["inputs.who"])
+        client.classification.put("wages", subjects=["inputs.who"])
         path, viewer = f"/v1/executions/{run(served, 'wages', who='eve')['id']}", person(served, "viewer")
         assert viewer("GET", path)["final_output"]["results"] == [7]
         client.erasure.put_class("wages")
-        assert client.marks.reseal("wages").sealed == 1
+        assert client.classification.reclassify("wages").encrypted == 1
         assert viewer("GET", path)["final_output"] == "[wages]"
-        assert client.marks.reseal("wages").unchanged == 1
+        assert client.classification.reclassify("wages").unchanged == 1
 
 
 def test_items_and_their_sub_workflows_get_their_subjects(served: EmbeddedNode) -> None:
@@ -177,8 +177,8 @@ def test_items_and_their_sub_workflows_get_their_subjects(served: EmbeddedNode) 
     register(served, "batch", each | {"subject": "item.mail"}, send, edges="each>send>item", inputs=inputs)
     run(served, "batch", people=[{"mail": "cy@batch.example"}, people[1]])
     with served.client() as client:
-        done = client.marks.reseal("batch")
-        assert (done.sealed, done.unchanged, done.without_subject) == (3, 3, 0)
+        done = client.classification.reclassify("batch")
+        assert (done.encrypted, done.unchanged, done.without_subject) == (3, 3, 0)
         old, new = (client.erasure.preview(f"{name}@batch.example").found for name in ("ann", "cy"))
     assert old == new
     assert (old.executions, old.items) == (2, 1)
@@ -192,14 +192,14 @@ def test_further_tags_are_applied_and_running_executions_are_skipped(served: Emb
         step("both", "expression", expression="[inputs.a, inputs.b]"),
     )
     with served.client() as client:
-        client.marks.put("more", inputs={"a": "health"})
+        client.classification.put("more", inputs={"a": "health"})
         id = run(served, "more", 0, a=1, b=2)["id"]
-        assert client.marks.reseal("more").later == 0
-        client.marks.put("more", subjects=["inputs.c"], inputs={"b": "payment"})
-        assert client.marks.reseal("more").later_ids == (id,)
+        assert client.classification.reclassify("more").later == 0
+        client.classification.put("more", subjects=["inputs.c"], inputs={"b": "payment"})
+        assert client.classification.reclassify("more").later_ids == (id,)
         served.request("POST", f"/v1/executions/{id}/signals/go", {})
         get(served, id)
-        assert client.marks.reseal("more").without_subject_ids == (id,)
+        assert client.classification.reclassify("more").without_subject_ids == (id,)
     assert get(served, id)["node_results"]["both"] == [1, 2]
     assert (
         person(served, "viewer")("GET", f"/v1/executions/{id}")["node_results"]["both"] == "[health, payment]"
@@ -209,10 +209,10 @@ def test_further_tags_are_applied_and_running_executions_are_skipped(served: Emb
 def test_a_subject_is_added_when_all_values_are_already_encrypted(served: EmbeddedNode) -> None:
     register(served, "late", ECHO)
     with served.client() as client:
-        client.marks.put("late", inputs={"who": "personal"})
+        client.classification.put("late", inputs={"who": "personal"})
         run(served, "late", who="ann@late.example")
-        client.marks.put("late", subjects=["inputs.who"])
-        assert [client.marks.reseal("late").sealed for _ in range(2)] == [1, 0]
+        client.classification.put("late", subjects=["inputs.who"])
+        assert [client.classification.reclassify("late").encrypted for _ in range(2)] == [1, 0]
         assert client.erasure.preview("ann@late.example").found.executions == 1
 
 
@@ -223,8 +223,8 @@ def test_a_large_payload_is_retained_while_another_execution_uses_it(served: Emb
         id = run(served, name, who=big)["id"]
     with served.client() as client:
         for name in ("one", "other"):
-            client.marks.put(name, inputs={"who": "health"})
-            assert client.marks.reseal(name).sealed == 1
+            client.classification.put(name, inputs={"who": "health"})
+            assert client.classification.reclassify(name).encrypted == 1
             assert get(served, id)["final_output"] == big
     eventually(lambda: not found_in_files(served.data_dir, big[:100]), what="its file to go")
 
@@ -234,15 +234,15 @@ def test_data_class_retention_counts_from_the_end_of_the_execution(served: Embed
     id = run(served, "brief", who="ann", more="x")["id"]
     served.request("PUT", "/v1/data/classes/brief", {"keep_s": 1})
     with served.client() as client:
-        client.marks.put("brief", inputs={"who": "brief"})
-        eventually(lambda: client.marks.reseal("brief", dry_run=True).past_time, what="its time")
+        client.classification.put("brief", inputs={"who": "brief"})
+        eventually(lambda: client.classification.reclassify("brief", dry_run=True).past_time, what="its time")
         with pytest.raises(ApiError, match="consent_required"):
-            client.marks.reseal("brief")
+            client.classification.reclassify("brief")
         assert get(served, id)["final_output"] == "ann"
-        client.marks.reseal("brief", erase_expired=True)
+        client.classification.reclassify("brief", erase_expired=True)
         eventually(lambda: "erased" in get(served, id)["final_output"], what="its end")
-        client.marks.put("brief", inputs={"who": "brief", "more": "health"})
-        assert client.marks.reseal("brief", erase_expired=True).sealed == 1
+        client.classification.put("brief", inputs={"who": "brief", "more": "health"})
+        assert client.classification.reclassify("brief", erase_expired=True).encrypted == 1
     assert get(served, id, "/definition")["inputs"]["more"] == "x"
 
 
@@ -250,7 +250,7 @@ def test_a_retention_period_erases_existing_data_only_with_consent(served: Embed
     register(served, "shorter", ECHO)
     with served.client() as client:
         client.erasure.put_class("shorter")
-        client.marks.put("shorter", inputs={"who": "shorter"})
+        client.classification.put("shorter", inputs={"who": "shorter"})
         id = run(served, "shorter", who="ann", more="x")["id"]
         client.erasure.put_class("shorter", retention_s=3600)
         eventually(lambda: any(client.erasure.would_expire("shorter", retention_s=1)), what="its time")
@@ -273,13 +273,13 @@ def test_a_concurrent_retry_is_not_lost(served: EmbeddedNode, tmp_path: Path) ->
             return served.request("POST", f"/v1/executions/{id}/retry", {})
 
     with served.client() as client, ThreadPoolExecutor(1) as beside:
-        client.marks.put("race", inputs={"who": "health"})
-        reencrypting = beside.submit(client.marks.reseal, "race")
+        client.classification.put("race", inputs={"who": "health"})
+        reencrypting = beside.submit(client.classification.reclassify, "race")
         for id in ids:
             eventually(partial(retried, id), what="its retry")
         reencrypting.result()
         assert {get(served, id)["final_output"] for id in ids} == {"ann"}
-        client.marks.reseal("race")
+        client.classification.reclassify("race")
     viewer = person(served, "viewer")
     assert {viewer("GET", f"/v1/executions/{id}")["final_output"] for id in ids} == {"[health]"}
 
@@ -293,8 +293,8 @@ def test_reencryption_survives_a_killed_leader_that_recovers_from_a_snapshot(tmp
         ids = [run(other, "all", who=WHO)["id"] for _ in range(300)] + run_everything(other)
         viewer = person(other, "viewer")
         with other.client() as client, ThreadPoolExecutor(1) as beside:
-            client.marks.put("all", subjects=["inputs.who"], inputs={"big": "health"})
-            reencrypting = beside.submit(client.marks.reseal, "all")
+            client.classification.put("all", subjects=["inputs.who"], inputs={"big": "health"})
+            reencrypting = beside.submit(client.classification.reclassify, "all")
             first = f"/v1/executions/{ids[0]}"
             eventually(lambda: viewer("GET", first)["final_output"] != WHO, what="a seal", every_s=0.005)
             leader.kill()

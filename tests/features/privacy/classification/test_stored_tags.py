@@ -40,7 +40,7 @@ def test_a_misspelt_input_is_pointed_out_where_none_are_declared(served: Embedde
     nodes = [{"id": "a", "type": "expression", "data": {"expression": "context.iban + context.email"}}]
     served.request("POST", "/v1/workflows", {"id": "original", "workflow": {"nodes": nodes, "edges": []}})
     with served.client() as client:
-        marks = client.marks.put(
+        marks = client.classification.put(
             "original", subjects=["context.customer"], inputs={"ibn": "payment", "email": "personal"}
         )
     assert list(marks.warnings) == [transcribed("ibn", "iban")]
@@ -56,10 +56,10 @@ def test_an_editor_class_is_not_treated_as_a_data_class_when_tags_are_stored(
     )
     register(served, "drawn", *steps, edges="go>a")
     with served.client() as client:
-        client.marks.put("drawn", subjects=["inputs.who"])
+        client.classification.put("drawn", subjects=["inputs.who"])
         id = client.start(workflow_id="drawn", inputs={"who": "ann"}).id
         client.signal(id, "go", 5)
-        assert list(client.marks.way("drawn").classes) == ["personal"]
+        assert list(client.classification.data_flow("drawn").classes) == ["personal"]
     assert person(served, "operator")("GET", f"/v1/executions/{id}?wait_s=20")["final_output"] == 5
 
 
@@ -91,15 +91,19 @@ def test_the_data_flow_includes_stored_tags_and_follows_sub_workflows(served: Em
         "mail.example.org",
     )
     with served.client() as client:
-        assert client.marks.way("refund").hosts == {
+        assert client.classification.data_flow("refund").hosts == {
             "api.bank.example": ["payment"],
             "mail.example.org": ["personal"],
         }
-        assert client.marks.get("refund").inputs == {"email": ["personal"], "iban": ["payment"]}
-        client.marks.remove("refund")
-        client.marks.put("notify", steps={"send": "health"})
-        assert [each.classes for each in client.marks.way("refund").steps] == [[], [], ["health"]]
-        for gone in (client.marks.get, client.marks.remove):
+        assert client.classification.get("refund").inputs == {"email": ["personal"], "iban": ["payment"]}
+        client.classification.remove("refund")
+        client.classification.put("notify", steps={"send": "health"})
+        assert [each.classes for each in client.classification.data_flow("refund").steps] == [
+            [],
+            [],
+            ["health"],
+        ]
+        for gone in (client.classification.get, client.classification.remove):
             with pytest.raises(ApiError, check=transcribed()):
                 gone("refund")
 
@@ -107,8 +111,8 @@ def test_the_data_flow_includes_stored_tags_and_follows_sub_workflows(served: Em
 def test_a_workflow_that_starts_itself_is_followed_once(served: EmbeddedNode) -> None:
     register(served, "again", step("a", "sub_workflow", workflow_id="again", inputs={"x": "{{ inputs.x }}"}))
     with served.client() as client:
-        assert client.marks.put("again", inputs={"x": "health"}).warnings[0] == transcribed()
-        inner = client.marks.way("again").sub_workflows["a"]
+        assert client.classification.put("again", inputs={"x": "health"}).warnings[0] == transcribed()
+        inner = client.classification.data_flow("again").sub_workflows["a"]
     assert inner is not None
     assert inner.sub_workflows == {"a": None}
 
@@ -128,7 +132,7 @@ def test_a_workflow_that_starts_itself_is_followed_once(served: EmbeddedNode) ->
 )
 def test_invalid_tags_are_rejected(served: EmbeddedNode, marks: dict[str, Any], said: Transcribed) -> None:
     with served.client() as client, pytest.raises(ApiError, check=said):
-        client.marks.put("refund", **marks)
+        client.classification.put("refund", **marks)
 
 
 def originals() -> list[dict[str, Any]]:
@@ -153,18 +157,18 @@ def test_original_files_give_unchanged_results_to_admins_and_masked_results_to_o
             ]
             path, results = f"/api/v1/workflow/execute/{id}", case["expect"]["node_results"]
             before, first = served.request("POST", path), next(iter(results))
-            client.marks.put(id, steps={first: "health"})
+            client.classification.put(id, steps={first: "health"})
             assert before["results"]["node_results"] == results
             before["results"]["execution_id"] = ANY
             assert served.request("POST", path) == before
             masks = {
                 each.id: "[health]"
-                for each in client.marks.way(id).steps
+                for each in client.classification.data_flow(id).steps
                 if each.classes and each.id in results
             }
             assert operator("POST", path)["results"]["node_results"] == results | masks != results
-        done = client.marks.reseal(id)
-    assert (done.sealed, done.unchanged) == (1, 2)
+        done = client.classification.reclassify(id)
+    assert (done.encrypted, done.unchanged) == (1, 2)
 
 
 def test_stored_tags_apply_to_an_inline_workflow_with_the_same_id(served: EmbeddedNode) -> None:
@@ -172,11 +176,11 @@ def test_stored_tags_apply_to_an_inline_workflow_with_the_same_id(served: Embedd
     start = {"workflow": file, "inputs": {"max": 5, "email": "ann@example.org"}, "wait_s": 20}
     before, author = served.request("POST", "/v1/executions", start), person(served, "author")
     with served.client() as client:
-        client.marks.put("order", subjects=["context.email"], inputs={"max": "payment"})
+        client.classification.put("order", subjects=["context.email"], inputs={"max": "payment"})
         after = served.request("POST", "/v1/executions", start)
-        assert client.marks.reseal("order").sealed == 1
+        assert client.classification.reclassify("order").encrypted == 1
         assert client.erasure.preview("ann@example.org").found.executions == 2
-        client.marks.put("order", steps={"z": "health"})
+        client.classification.put("order", steps={"z": "health"})
     for each in (before, after):
         path = f"/v1/executions/{each['id']}"
         assert served.request("GET", path)["node_results"] == before["node_results"]
@@ -189,7 +193,7 @@ def test_a_version_cannot_add_a_ninth_data_class_to_the_stored_ones(served: Embe
     with served.client() as client:
         for name in names:
             client.erasure.put_class(name)
-        client.marks.put("nine", inputs={"who": names})
+        client.classification.put("nine", inputs={"who": names})
 
         def version(name: str) -> dict[str, Any]:
             nodes = [step("echo", "expression", name, expression="1")]
@@ -209,7 +213,7 @@ def test_an_older_version_runs_with_its_own_data_class_and_eight_stored_ones(ser
     with served.client() as client:
         for name in names:
             client.erasure.put_class(name)
-        client.marks.put("older", inputs={"who": names})
+        client.classification.put("older", inputs={"who": names})
     register(served, "older", old)
     start = {"workflow_id": "older", "version": 1, "inputs": {"who": "eve"}, "wait_s": 20}
     view = served.request("POST", "/v1/executions", start)
@@ -226,9 +230,11 @@ def test_the_data_flow_follows_labels_and_both_versions_of_a_canary_release(serv
         tell = step("tell", "sub_workflow", workflow_id=name, inputs={"to": "{{ inputs.email }}"})
         register(served, id, tell, inputs={"email": {"class": "personal"}})
     with served.client() as client:
-        assert list(client.marks.way("by-live").hosts) == ["old.example"]
-        way = client.marks.way("by-number@1")
+        assert list(client.classification.data_flow("by-live").hosts) == ["old.example"]
+        way = client.classification.data_flow("by-number@1")
         assert (list(way.hosts), way.exits[0].to) == (["new.example"], "post")
-        client.marks.put("post", steps={"new": "personal"})  # before this version receives any starts
+        client.classification.put(
+            "post", steps={"new": "personal"}
+        )  # before this version receives any starts
         served.request("POST", "/v1/workflows/post/release", {"version": 2, "steps": [5, 100]})
-        assert list(client.marks.way("by-live").hosts) == ["new.example", "old.example"]
+        assert list(client.classification.data_flow("by-live").hosts) == ["new.example", "old.example"]

@@ -81,7 +81,7 @@ def everything_about(node: EmbeddedNode, id: str, role: str) -> str:
     query = f'{{ execution(id: "{id}") {{ finalOutput nodeResults error {{ message }} }} }}'
     found.append(request("POST", "/v1/graphql", {"query": query})["data"])
     with client_of(node, role) as client:
-        found.append(repr(unpack_bundle(client.bundle(id, values=["*"]))))
+        found.append(repr(unpack_bundle(client.debug_bundle(id, values=["*"]))))
     return json.dumps(found)
 
 
@@ -236,7 +236,7 @@ def test_a_fork_by_an_operator_is_planned_with_the_actual_credentials(node: Embe
         id = admin.run(workflow_id="forked", inputs=inputs(TOKEN)).id
     with client_of(node, "operator") as operator:
         preview = operator.fork(id, "second", inputs=inputs(TOKEN[::-1]), dry_run=True)
-    assert [each.stale for each in preview.kept] == [("inputs.login",)]
+    assert [each.stale for each in preview.reused] == [("inputs.login",)]
 
 
 def test_an_access_rule_lets_a_program_read_credentials(node: EmbeddedNode) -> None:

@@ -51,7 +51,7 @@ def test_classes_carry_over_to_other_versions_until_they_are_removed(node: Embed
     masked = "[payment]", "[health]"
     with node.client() as client:
         client.register_workflow(refund(False), workflow_id="refund")
-        client.register_workflow(refund(True), workflow_id="refund", hold=True)
+        client.register_workflow(refund(True), workflow_id="refund", stage=True)
         assert start() == (IBAN, "note 0")  # A staged version affects no other.
         client.releases.release("refund@2", steps=[50])
         assert start(version=1) == masked

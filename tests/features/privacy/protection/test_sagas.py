@@ -72,7 +72,7 @@ def assert_hidden(node: EmbeddedNode, viewer: Callable[..., Any], text: str, *id
 
 def found(node: EmbeddedNode, subject: str) -> set[str]:
     with node.client() as client:
-        return {each["id"] for each in client.people.find(subject)["items"]}
+        return {each["id"] for each in client.subject_requests.find(subject)["items"]}
 
 
 def test_compensations_of_loop_items_and_finally_steps_mask_what_they_read(served, viewer) -> None:
@@ -97,7 +97,7 @@ def test_compensations_of_loop_items_and_finally_steps_mask_what_they_read(serve
     assert "no room for ann1@example.org" in closed
     assert_hidden(served, viewer, "1@example.org", id)
     with served.client() as client:
-        assert client.marks.reseal("batch").unchanged == 1
+        assert client.classification.reclassify("batch").unchanged == 1
         client.erasure.erase("bob1@example.org", why="asked", shared=True)
     eventually(lambda: "bob1" not in json.dumps(lines(served, id, 3)), what="the erasure")
 
@@ -173,7 +173,7 @@ def test_each_successor_is_found_and_erased_and_masks_only_classified_inputs(ser
     assert_hidden(served, viewer, who, *ids)
     assert found(served, who) == set(ids)
     with served.client() as client:
-        assert client.marks.reseal(name).failed == 0
+        assert client.classification.reclassify(name).failed == 0
         client.erasure.erase(who, why="asked")
     eventually(
         lambda: who not in json.dumps([get(served, id, "/definition") for id in ids]), what="the erasure"
@@ -257,12 +257,12 @@ def test_a_chain_becomes_classified_at_its_next_restarts_and_can_be_reclassified
     )
     run(served, "later", 0, who="kim9@example.org")
     with served.client() as client:
-        client.marks.put("later", subjects=["inputs.who"])
+        client.classification.put("later", subjects=["inputs.who"])
         for count in (1, 2):
             served.request("POST", f"/v1/executions/{chain(served, 'later', count)[-1]}/signals/next", {})
         ids = chain(served, "later", 3)
         assert_hidden(served, viewer, "kim9@example.org", ids[2])
-        client.marks.reseal("later")
+        client.classification.reclassify("later")
     assert_hidden(served, viewer, "kim9@example.org", *ids)
     assert found(served, "kim9@example.org") == set(ids)
 
@@ -274,8 +274,8 @@ def test_the_large_inputs_of_a_successor_can_be_reclassified(served, viewer) -> 
     served.request("POST", f"/v1/executions/{ids[1]}/signals/go", {"payload": 1})
     assert get(served, ids[1])["status"] == "completed"
     with served.client() as client:
-        client.marks.put("large", inputs={"note": "health"})
-        assert client.marks.reseal("large").sealed == 2
+        client.classification.put("large", inputs={"note": "health"})
+        assert client.classification.reclassify("large").encrypted == 2
     for reader, is_shown in ((served.request, True), (viewer, False)):
         inputs = reader("GET", f"/v1/executions/{ids[1]}/definition")["inputs"]
         assert ("mo12@example.org" in json.dumps(read_payloads(reader, inputs))) == is_shown
@@ -316,8 +316,8 @@ def test_a_completed_child_compensates_with_its_reclassified_values(served, view
     [child] = chain(served, "rooms", 1)
     assert get(served, child)["status"] == "completed"
     with served.client() as client:
-        client.marks.put("rooms", subjects=["inputs.who"])
-        assert client.marks.reseal("rooms").sealed == 1
+        client.classification.put("rooms", subjects=["inputs.who"])
+        assert client.classification.reclassify("rooms").encrypted == 1
     served.request("POST", f"/v1/executions/{parent}/cancel", {})
     assert lines(served, child, 1) == ["lu11@example.org lu11@example.org"]
     assert_hidden(served, viewer, "lu11@example.org", child)

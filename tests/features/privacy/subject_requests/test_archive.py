@@ -74,6 +74,6 @@ async def test_a_stream_that_a_proxy_ends_early_replaces_no_file(tmp_path: Path)
     (tmp_path / "a.zip").write_text("earlier")
     async with test_utils.RawTestServer(half) as server, Client(f"127.0.0.1:{server.port}") as client:
         with pytest.raises(Unreachable, check=transcribed()):
-            await client.people.export("ann", tmp_path / "a.zip")
+            await client.subject_requests.export("ann", tmp_path / "a.zip")
     assert os.listdir(tmp_path) == ["a.zip"]
     assert (tmp_path / "a.zip").read_text() == "earlier"

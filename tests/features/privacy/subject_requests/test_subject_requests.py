@@ -100,7 +100,7 @@ def client(running: NodeProcess) -> Iterator[SyncClient]:
             client.register_workflow({"language": 2, "edges": [], **workflow}, workflow_id=name)
         for text in (f"call {ANN.upper()}", f"{IBAN} {'. ' * 40_000}{ANN}", f"jo{ANN}"):
             client.run(workflow_id="notes", inputs={"text": text}, tags={"for": text[:30]})
-        client.values.put("last", {"to": ANN})
+        client.kv.put("last", {"to": ANN})
         yield client
 
 
@@ -118,7 +118,9 @@ def ids(client: SyncClient) -> dict[str, str]:
     client.run(workflow_id="refund", inputs={"email": BOB})
     client.signal(found["claim"], "paid", {"sum": 40})
     eventually(lambda: len(client.logs(found["letters"])) == 2, what="the lines have come")
-    eventually(lambda: client.people.find(ANN)["totals"]["dead_letters"], what="the claim is a dead letter")
+    eventually(
+        lambda: client.subject_requests.find(ANN)["totals"]["dead_letters"], what="the claim is a dead letter"
+    )
     return found
 
 
@@ -170,12 +172,12 @@ def test_find_reports_the_classified_data_of_a_subject(command: Command, ids: di
 
 
 def test_pages_of_any_size_give_the_same(client: SyncClient, ids: dict[str, str]) -> None:
-    whole, page = client.people.find(ANN), client.people.find(ANN, limit=1)
+    whole, page = client.subject_requests.find(ANN), client.subject_requests.find(ANN, limit=1)
     assert page["totals"] == whole["totals"]
     items = page["items"]
     assert len(items) == 1
     while page["cursor"]:
-        page = client.people.find(ANN, limit=1, cursor=page["cursor"])
+        page = client.subject_requests.find(ANN, limit=1, cursor=page["cursor"])
         items += page["items"]
     assert items == whole["items"]
 
@@ -198,8 +200,8 @@ def test_a_check_reports_what_to_classify_and_shows_no_value(command: Command, i
 def test_an_export_fits_its_schema_and_has_all_that_find_counts(
     client: SyncClient, ids: dict[str, str], tmp_path: Path
 ) -> None:
-    client.people.export(ANN, tmp_path / "a.zip")
-    (data, files), found = unpacked(tmp_path / "a.zip"), client.people.find(ANN)
+    client.subject_requests.export(ANN, tmp_path / "a.zip")
+    (data, files), found = unpacked(tmp_path / "a.zip"), client.subject_requests.find(ANN)
     assert data["totals"] == found["totals"]
     assert [{name: each[name] for name in found["items"][0]} for each in data["entries"]] == found["items"]
     refund, claim = values_of(data, ids["refund"]), values_of(data, ids["claim"])
@@ -243,7 +245,7 @@ def test_an_export_includes_only_the_subjects_own_items_of_a_batch(
 def test_batch_items_do_not_belong_to_the_sender(
     client: SyncClient, ids: dict[str, str], tmp_path: Path
 ) -> None:
-    client.people.export("shop", tmp_path / "a.zip")
+    client.subject_requests.export("shop", tmp_path / "a.zip")
     assert values_of(unpacked(tmp_path / "a.zip")[0], ids["letters"]) == {}
 
 
@@ -257,11 +259,11 @@ def test_a_batch_does_not_belong_to_its_sender_even_if_few_of_its_subjects_are_k
         batch["edges"] = [edge("gate", "each"), *batch["edges"]]
     inputs = {"people": [{"email": "fay@example.org", "name": "Fay Fir"}], "sender": ran}
     id = client.start(batch, inputs=inputs, wait_s=30 * (ran == "one item")).id
-    client.people.export(ran, tmp_path / "a.zip")
+    client.subject_requests.export(ran, tmp_path / "a.zip")
     data, files = unpacked(tmp_path / "a.zip")
     assert b"Fay" not in files["data.json"]
     assert data["entries"][0]["shared"]
-    client.people.export(ran, tmp_path / "a.zip", shared=True)
+    client.subject_requests.export(ran, tmp_path / "a.zip", shared=True)
     assert values_of(unpacked(tmp_path / "a.zip")[0], id)["input", "people"] == inputs["people"]
 
 
@@ -283,24 +285,24 @@ def test_pending_change_requests_are_found_and_exported(
             with pytest.raises(ApprovalRequired) as held:
                 other.start(workflow_id=workflow, inputs=inputs)
     assert command("privacy", "find", gil)[1].startswith("2 change requests; since 20")
-    client.people.export(gil, tmp_path / "a.zip")
+    client.subject_requests.export(gil, tmp_path / "a.zip")
     data, files = unpacked(tmp_path / "a.zip")
     own, batch = data["entries"]
-    assert data["totals"] == client.people.find(gil)["totals"]
+    assert data["totals"] == client.subject_requests.find(gil)["totals"]
     assert (own["kind"], own["presence"], own["workflow_id"]) == ("call", "live", "refund")
     assert values_of(data, own["id"])["call", "POST /v1/executions"]["inputs"] == calls["refund"]
     assert (batch["id"], batch["values"], batch["left_out"][0]["place"]) == (held.value.request, [], "call")
     assert b"Birch" not in b"".join(files.values())
-    assert client.people.reads(gil)["reads"][0]["id"] == own["id"]
+    assert client.subject_requests.reads(gil)["reads"][0]["id"] == own["id"]
 
 
 def test_reads_report_who_accessed_the_data_and_why(
     command: Command, client: SyncClient, ids: dict[str, str], tmp_path: Path
 ) -> None:
-    before = client.people.reads(ANN)["reads"]
+    before = client.subject_requests.reads(ANN)["reads"]
     command("privacy", "find", ANN, "--search")
     assert f'email "{ANN}"' in command("executions", "show", ids["refund"], "--why", "Rückruf 7")[1]
-    [read] = [each for each in client.people.reads(ANN)["reads"] if each not in before]
+    [read] = [each for each in client.subject_requests.reads(ANN)["reads"] if each not in before]
     assert (read["id"], read["classes"], read["why"]) == (ids["refund"], ["payment", "personal"], "Rückruf 7")
     assert read["who"] == client.access.whoami()["subject"]
     command("privacy", "export", ANN, "--output", tmp_path / "a.zip", "--why", "case 9")
@@ -309,8 +311,8 @@ def test_reads_report_who_accessed_the_data_and_why(
 
 
 def test_calls_are_audited_without_the_name(running: NodeProcess, client: SyncClient, tmp_path: Path) -> None:
-    client.people.find(ANN)
-    client.people.export(ANN, tmp_path / "a.zip")
+    client.subject_requests.find(ANN)
+    client.subject_requests.export(ANN, tmp_path / "a.zip")
     eventually(
         lambda: all(client.audit.list(action=each)[0] for each in ("findPerson", "exportPerson")),
         what="records",
@@ -319,7 +321,7 @@ def test_calls_are_audited_without_the_name(running: NodeProcess, client: SyncCl
         SyncClient(running.address, why=f"letter of {ANN}") as naming,
         pytest.raises(ApiError, check=transcribed()),
     ):
-        naming.people.export(ANN, tmp_path / "b.zip")
+        naming.subject_requests.export(ANN, tmp_path / "b.zip")
     assert ANN not in b"".join(client.audit.export()).decode() + running.log_text()
 
 
@@ -328,7 +330,7 @@ def test_a_masked_reader_cannot_export(
 ) -> None:
     other = clerk('forbid (principal, action == Action::"data:read", resource == Class::"payment")')
     with pytest.raises(ApiError, check=transcribed("payment")):
-        other.people.export(ANN, tmp_path / "a.zip")
+        other.subject_requests.export(ANN, tmp_path / "a.zip")
     assert list(tmp_path.iterdir()) == []
 
 
@@ -338,7 +340,7 @@ def test_executions_hidden_by_a_policy_are_only_counted(
     hidden = 'resource == Workflow::"refund" || resource == Workflow::"notes"'
     people = clerk(
         f'forbid (principal, action == Action::"executions:read", resource) when {{ {hidden} }}'
-    ).people
+    ).subject_requests
     people.export(ANN, tmp_path / "a.zip")
     answers = [
         people.find(ANN),
@@ -368,22 +370,22 @@ def test_an_export_waits_for_four_eyes_approval(
     )
     with SyncClient(running.address, token=token, why="case 11") as other:
         with pytest.raises(ApprovalRequired) as held:
-            other.people.export(ANN, tmp_path / "a.zip")
+            other.subject_requests.export(ANN, tmp_path / "a.zip")
         shown, fingerprint = (
-            client.decisions.get(held.value.request).raw,
-            client.people.find(ANN)["fingerprint"],
+            client.approvals.get(held.value.request).raw,
+            client.subject_requests.find(ANN)["fingerprint"],
         )
         assert ANN not in str(shown)
         assert shown["request"]["body"] == {"subject": fingerprint, "shared": False, "why": "case 11"}
         assert fingerprint == client.erasure.preview(ANN).fingerprint
-        client.decisions.agree(held.value.request)
+        client.approvals.approve(held.value.request)
         for subject, more in ((BOB, {}), (ANN, {"shared": True}), (ANN, {"workflow_id": "claim"})):
             with pytest.raises(ApprovalRequired):
-                other.people.export(subject, tmp_path / "a.zip", **more)
+                other.subject_requests.export(subject, tmp_path / "a.zip", **more)
         with pytest.raises(ApiError, match="audit:read"):  # before a change request is created
-            other.people.export_login("eve", tmp_path / "a.zip")
-        other.people.export(ANN.upper(), tmp_path / "a.zip")
-    assert client.people.reads(ANN)["reads"][0]["why"] == "case 11"
+            other.subject_requests.export_login("eve", tmp_path / "a.zip")
+        other.subject_requests.export(ANN.upper(), tmp_path / "a.zip")
+    assert client.subject_requests.reads(ANN)["reads"][0]["why"] == "case 11"
     assert values_of(unpacked(tmp_path / "a.zip")[0], ids["refund"])["input", "iban"] == IBAN
 
 
@@ -406,7 +408,7 @@ def test_an_approval_grants_no_data_class_so_such_an_export_is_rejected(
         SyncClient(running.address, token=token) as other,
         pytest.raises(ApiError, check=transcribed()),
     ):
-        other.people.export(ANN, tmp_path / "a.zip")
+        other.subject_requests.export(ANN, tmp_path / "a.zip")
 
 
 def test_a_login_gets_its_own_audit_records(
@@ -416,14 +418,14 @@ def test_a_login_gets_its_own_audit_records(
         with SyncClient(
             running.address, token=client.access.create_token(name, role="operator").text
         ) as other:
-            other.values.put(f"by-{name}", 1)
-    client.people.export_login("eve", tmp_path / "a.zip")
+            other.kv.put(f"by-{name}", 1)
+    client.subject_requests.export_login("eve", tmp_path / "a.zip")
     records = unpacked(tmp_path / "a.zip")[0]["records"]
     assert all(each["who"].endswith("(eve)") for each in records)
     # The `useLogin` record is written in the background, so the export may or may not include it yet.
     assert [each["target"] for each in records if each["action"] != "useLogin"] == ["by-eve"]
     with pytest.raises(ApiError, match="audit:read"):
-        clerk('forbid (principal, action == Action::"audit:read", resource)').people.export_login(
+        clerk('forbid (principal, action == Action::"audit:read", resource)').subject_requests.export_login(
             "eve", tmp_path / "b"
         )
 
@@ -442,7 +444,7 @@ def test_an_export_with_a_reason_includes_stored_values_hosts_and_retention_time
     command: Command, client: SyncClient, tmp_path: Path
 ) -> None:
     cy, out = "cy@example.org", tmp_path / "a.zip"
-    client.erasure.put_class("health", keep_s=86400, needs_reason=True)
+    client.erasure.put_class("health", retention_s=86400, needs_reason=True)
     command("kv", "set", "chart", "flu", "--class", "health", "--subject", cy)
     with HTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
@@ -455,11 +457,13 @@ def test_an_export_with_a_reason_includes_stored_values_hosts_and_retention_time
     assert found == transcribed("127.0.0.1")
     assert command("kv", "show", "chart")[2] == transcribed("--why")
     assert command("kv", "show", "chart", "--why", "call") == (0, '"flu"\n', "")
-    assert [(each["id"], each["why"]) for each in client.people.reads(cy)["reads"]] == [("chart", "call")]
+    assert [(each["id"], each["why"]) for each in client.subject_requests.reads(cy)["reads"]] == [
+        ("chart", "call")
+    ]
     assert command("privacy", "export", cy, "--output", out)[2] == transcribed("health")
     command("privacy", "export", cy, "--output", out, "--why", "case 12")
     data, files = unpacked(out)
-    assert data["totals"] == client.people.find(cy)["totals"]
+    assert data["totals"] == client.subject_requests.find(cy)["totals"]
     assert values_of(data, "chart") == {("kept", "chart"): "flu"}
     assert list(data["entries"][0]["kept_until"]) == ["health"]
     assert b"health: erased 1 day after" in files["index.html"]
@@ -470,14 +474,14 @@ def test_a_subject_under_legal_hold_is_restricted_and_an_erased_one_is_not_found
 ) -> None:
     people = [{"email": f"{name}@example.org", "name": name} for name in ("di", "ed")]
     id = client.run(workflow_id="letters", inputs={"people": people, "sender": "club"}).id
-    client.erasure.hold("case", subject="di@example.org", why="court")
+    client.erasure.put_legal_hold("case", subject="di@example.org", why="court")
     client.erasure.erase("di@example.org", why="asked", shared=True)
-    eventually(lambda: client.people.find("di@example.org")["totals"]["barred"], what="barred")
+    eventually(lambda: client.subject_requests.find("di@example.org")["totals"]["barred"], what="barred")
     with pytest.raises(ApiError, match="data:held"):
-        client.people.export("di@example.org", tmp_path / "a.zip")
-    client.erasure.release("case")
-    eventually(lambda: not client.people.find("di@example.org")["items"], what="erased")
-    client.people.export("club", tmp_path / "a.zip")
+        client.subject_requests.export("di@example.org", tmp_path / "a.zip")
+    client.erasure.delete_legal_hold("case")
+    eventually(lambda: not client.subject_requests.find("di@example.org")["items"], what="erased")
+    client.subject_requests.export("club", tmp_path / "a.zip")
     assert values_of(unpacked(tmp_path / "a.zip")[0], id) == {}
-    client.people.export("ed@example.org", tmp_path / "a.zip", shared=True)
+    client.subject_requests.export("ed@example.org", tmp_path / "a.zip", shared=True)
     assert "sent to ed" in values_of(unpacked(tmp_path / "a.zip")[0], id)["result", "each"]["results"]

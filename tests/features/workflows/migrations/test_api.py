@@ -126,7 +126,7 @@ async def test_a_release_does_not_count_migrated_executions(node, client):
         await client.migrations.start("w", executions=ids, to="live")
     await until(lambda: not any(x.active for x in live(node)))
     await migrated(client, from_version=3, to=2)
-    assert (await client.releases.labels("w")).release.new.under_way == 0
+    assert (await client.releases.labels("w")).release.new.running == 0
 
 
 async def test_a_release_counts_earlier_failures_against_the_version_in_which_they_happened(node, client):
@@ -142,8 +142,8 @@ async def test_a_release_counts_earlier_failures_against_the_version_in_which_th
     old, repaired = [
         await read_baseline(leader, "w", leader.state.workflows["w"][number]) for number in (1, 2)
     ]
-    assert (old.dead_letters, old.judged, old.under_way) == (3, 3, 0)
-    assert (repaired.good, repaired.judged, repaired.under_way) == (1, 1, 0)
+    assert (old.dead_letters, old.analyzed, old.running) == (3, 3, 0)
+    assert (repaired.good, repaired.analyzed, repaired.running) == (1, 1, 0)
 
 
 async def running_for_ever(node, client, count: int) -> None:
@@ -160,7 +160,7 @@ async def test_a_migration_suspends_100_executions_at_a_time_and_a_stop_releases
     with pytest.raises(ApiError, check=transcribed(begun.id, "w")):
         await client.migrations.start("w", from_version=1, to=3)
     assert "waiting to migrate" in str(await client.why(live(node)[0].id))
-    assert (await client.migrations.get("w", begun.id)).held == 100
+    assert (await client.migrations.get("w", begun.id)).waiting == 100
     await client.terminate(live(node)[0].id)
     await until(lambda: live(node)[99].is_migrating)
     stopped = await client.migrations.stop("w", begun.id)

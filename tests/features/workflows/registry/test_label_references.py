@@ -176,14 +176,14 @@ async def test_an_approver_sees_the_steps_that_would_change(node: ApprovalsNode)
     async with node.client("fay", "finance") as fay:
         for number, (method, path, body, old, new) in enumerate(calls, 1):
             await do(node, method, path, body, status=202)
-            decision = await fay.decisions.get(f"rq-{number}")
+            decision = await fay.approvals.get(f"rq-{number}")
             values = [line[0] + line[-1] for line in change_request_diff(decision) if '"value"' in line]
             assert (describe_change_request(decision), values) == (
                 transcribed("ada", "order"),
                 [f"-{old}", f"+{new}"][: 2 if new else 1],
             )
             if path.endswith("/release"):
-                assert (await fay.decisions.agree(decision.id)).status == "done"
+                assert (await fay.approvals.approve(decision.id)).status == "done"
         assert change_text(decision) == transcribed("staging", "3")
 
 

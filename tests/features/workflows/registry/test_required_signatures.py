@@ -260,7 +260,7 @@ async def test_an_old_signed_version_cannot_return_without_approval(node: Approv
     waits = await register(node, old, 202)
     assert (await done(node, FAY, "GET", "/v1/workflows/refund"))["workflow"] == workflow(2)
     async with node.client("fay", "finance") as fay:
-        decision = await fay.decisions.get(waits["request"])
+        decision = await fay.approvals.get(waits["request"])
     lines = [" ".join(line.split()) for line in change_request_diff(decision)]
     assert change_text(decision) == "1 step changed"
     assert {'signers: ["ann"]', '- "expression": "2"', '+ "expression": "1"'} <= set(lines)
@@ -374,6 +374,6 @@ async def test_an_approver_is_warned_when_a_step_declassifies_data(node: Approva
     nodes = [each | {"class": "none"} for each in workflow(1)["nodes"]]
     waits = await register(node, {"workflow": workflow(1) | {"nodes": nodes}}, 202)
     async with node.client("fay", "finance") as fay:
-        decision = await fay.decisions.get(waits["request"])
+        decision = await fay.approvals.get(waits["request"])
     assert change_text(decision) == transcribed("1")
     assert "\n".join(change_request_diff(decision)) == transcribed()

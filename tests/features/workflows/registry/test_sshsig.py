@@ -109,7 +109,7 @@ def test_a_key_is_read_in_common_formats_and_encodings(keys: dict[str, Key]) -> 
     key = keys["p256"]
     exported = ssh_keygen("-e", "-f", key.public_path).decode()  # as PuTTYgen saves it
     for text in (key.public, exported, f"# ann\n\n  {key.public}\n", " ".join(key.public.split()[:2])):
-        for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le"):
+        for encoding in ("utf-8", "utf-8-sig"):
             for end in ("\n", "\r\n", "\r"):
                 found, _ = read_key(public_key_text(text.replace("\n", end).encode(encoding)))
                 assert found.blob == base64.b64decode(key.public.split()[1])
@@ -133,12 +133,17 @@ def test_anything_but_a_single_key_is_rejected_with_the_cause(keys: dict[str, Ke
             read_key(text)
 
 
+def test_the_client_refuses_a_key_file_that_is_not_utf_8(keys: dict[str, Key]) -> None:
+    with pytest.raises(ValueError, match="UTF-8"):
+        public_key_text(keys["ed25519"].public.encode("utf-16"))
+
+
 def test_a_private_key_stays_with_the_client_and_is_in_no_error(keys: dict[str, Key]) -> None:
     private = keys["ed25519"].path.read_text()
     lines, signature = private.splitlines()[1:-1], keys["ed25519"].sign(FILE)
     for given in (
         private,
-        private.encode("utf-16"),
+        private.encode("utf-8-sig"),
         "\n".join(lines),
         private + keys["rsa"].public + signature,
     ):

@@ -34,7 +34,7 @@ async def art(node):
     """An author's client. `order` has a live version 1 and a staged version 2, and each returns its number."""
     async with node.client("art", "authors") as client:
         await register(client, workflow_returning(1))
-        await register(client, workflow_returning(2), hold=True)
+        await register(client, workflow_returning(2), stage=True)
         yield client
 
 
@@ -72,7 +72,7 @@ async def test_a_staged_version_starts_only_by_number_or_label(art):
 
 
 async def test_a_workflow_without_live_is_started_by_version_until_one_is_released(art):
-    await register(art, workflow_returning(5), "new", hold=True)
+    await register(art, workflow_returning(5), "new", stage=True)
     assert "start new@1" in await refused(gets(art, "new"), "not_found")
     assert await refused(art.releases.release("new@1", steps=[5]), "conflict") == transcribed()
     await art.releases.release("new@1")
@@ -107,7 +107,7 @@ async def test_equivalent_versions_from_before_the_feature_level_are_recognized(
         for number in (1, 2):
             await register(art, workflow_returning(number))
         for call in (
-            register(art, workflow_returning(3), hold=True),
+            register(art, workflow_returning(3), stage=True),
             art.releases.rollback("order"),
             gets(art, "order@a"),
         ):
@@ -127,7 +127,7 @@ async def test_a_pipeline_does_not_undo_a_rollback(art):
     await register(art, workflow_returning(2))
     move = (await art.releases.rollback("order", reason="wrong tax")).moves[0]
     assert (move.from_version, move.to_version, move.by, move.reason) == (2, 1, "jwt:art", "wrong tax")
-    assert (await register(art, workflow_returning(2))).turned_back
+    assert (await register(art, workflow_returning(2))).rolled_back
     assert await gets(art) == 1
     assert await refused(art.releases.rollback("order"), "conflict") == transcribed()
     await art.releases.release("order@2")
@@ -148,19 +148,19 @@ async def test_a_rollback_that_is_sent_twice_goes_back_once(node, art):
 async def test_while_a_release_runs_nothing_else_moves_its_label(art):
     await art.releases.release("order@2", steps=[5])
     assert await refused(register(art, workflow_returning(3)), "conflict") == transcribed("order@2")
-    await register(art, workflow_returning(3), hold=True)
+    await register(art, workflow_returning(3), stage=True)
     assert await refused(art.releases.release("order@3"), "conflict") == transcribed("order@2")
 
 
 async def test_a_release_can_be_paused_resumed_and_advanced(art):
     seen = (await art.releases.release("order@2", steps=[0.5, 25])).moves[0].number
-    calls = [art.releases.hold] + [art.releases.go_on] * 2
+    calls = [art.releases.pause] + [art.releases.resume] * 2
     assert [((found := (await call("order")).release).status, found.share) for call in calls] == [
         ("held", 0.5),
         ("running", 0.5),
         ("running", 25),
     ]
-    await refused(art.releases.go_on("order", if_move=seen), "conflict")
+    await refused(art.releases.resume("order", if_move=seen), "conflict")
 
 
 async def test_a_customer_stays_on_one_version_and_a_start_without_the_key_is_accepted(art):
@@ -172,7 +172,7 @@ async def test_a_customer_stays_on_one_version_and_a_start_without_the_key_is_ac
     first = await on_new()
     assert 35 < len(first) < 65
     assert await on_new() == first
-    await art.releases.go_on("order")
+    await art.releases.resume("order")
     assert await on_new() > first
     assert [
         await gets(art, inputs=inputs) for inputs in (None, {"customer": [1]}, {"customer": "x" * 999})
@@ -181,7 +181,7 @@ async def test_a_customer_stays_on_one_version_and_a_start_without_the_key_is_ac
 
 async def test_children_use_the_same_side_of_a_release_as_their_parent(art):
     await register(art, workflow_calling("order"), "shop")
-    await register(art, workflow_calling("order", {"new": 1}), "shop", hold=True)
+    await register(art, workflow_calling("order", {"new": 1}), "shop", stage=True)
     await art.releases.release("shop@2", steps=[50], by_key="inputs.customer")
     await art.releases.release("order@2", steps=[50])
     assert {(x.workflow_version, x.final_output["value"]) for x in await many(art, 60, "shop")} == {
@@ -189,7 +189,7 @@ async def test_children_use_the_same_side_of_a_release_as_their_parent(art):
         (2, 2),
     }
     release = (await art.releases.labels("order")).release
-    assert release.old.judged + release.new.judged == 60
+    assert release.old.analyzed + release.new.analyzed == 60
 
 
 async def test_a_repeated_start_keeps_its_execution_and_version(art):
@@ -201,7 +201,7 @@ async def test_a_repeated_start_keeps_its_execution_and_version(art):
 
 async def test_a_release_of_all_starts_is_compared_with_what_ran_before(node, art):
     await many(art, 50)
-    await register(art, FAILS, hold=True)
+    await register(art, FAILS, stage=True)
     await art.releases.release("order@3")
     await many(art, 3)
     await check_releases(node.v2.engine)
@@ -215,7 +215,7 @@ async def test_a_version_whose_executions_wait_for_an_approval_is_not_rolled_bac
     leader = node.v2.engine
     await many(art, 20)
     await register(
-        art, workflow_returning(1) | {"nodes": [{"id": "a", "type": "approval", "data": {}}]}, hold=True
+        art, workflow_returning(1) | {"nodes": [{"id": "a", "type": "approval", "data": {}}]}, stage=True
     )
     await art.releases.release("order@3")
     await art.batch([Start(workflow_id="order")] * 4)
@@ -223,7 +223,7 @@ async def test_a_version_whose_executions_wait_for_an_approval_is_not_rolled_bac
     leader.cluster_clock.not_before(leader.cluster_clock.now() + 3600)
     await check_releases(leader)
     release = (await art.releases.labels("order")).release
-    assert (release.status, release.new.slow, release.new.under_way) == ("running", 0, 4)
+    assert (release.status, release.new.slow, release.new.running) == ("running", 0, 4)
 
     leader.leader.roster.set_capacity("w1", 0)
     await art.batch([Start(workflow_id="order")] * 8)
@@ -239,7 +239,7 @@ async def test_many_waiting_executions_are_scanned_less_often_and_the_release_ad
     leader, next_scans, scanned = node.v2.engine, {}, []
     await many(art, 20)
     await register(
-        art, workflow_returning(1) | {"nodes": [{"id": "a", "type": "approval", "data": {}}]}, hold=True
+        art, workflow_returning(1) | {"nodes": [{"id": "a", "type": "approval", "data": {}}]}, stage=True
     )
     await art.releases.release("order@3")
     await art.batch([Start(workflow_id="order")] * 4)
@@ -282,7 +282,7 @@ async def test_a_version_that_fails_sooner_is_not_rolled_back_while_the_old_one_
     )
     for x in await art.batch(starts[:20]):
         await art.terminate(x.id)
-    await register(art, FAILS, hold=True)
+    await register(art, FAILS, stage=True)
     await art.releases.release("order@4", steps=[50], by_key="inputs.customer")
     started = await art.batch(starts)
     for x in started:
@@ -307,7 +307,7 @@ async def test_broken_callers_are_named_and_force_overrides_the_check(art):
     await register(art, workflow_calling("order", {"tax": 1}), "ready")
     needs = workflow_returning(3, inputs={"tax": {"required": True}})
     await refused(register(art, needs), "callers_break")
-    found = (await register(art, needs, check_callers=True, hold=True)).compatibility
+    found = (await register(art, needs, check_callers=True, stage=True)).compatibility
     assert [(each.caller, each.step, each.why) for each in found.callers] == [
         ("shop@1", "call", transcribed("tax"))
     ]
@@ -332,14 +332,14 @@ async def test_deleting_a_label_in_use_needs_force_and_labels_are_limited_to_twe
 async def test_the_oldest_unused_version_is_deleted(node, art, monkeypatch):
     monkeypatch.setattr(registry, "versions_max", 5)
     await register(art, workflow_calling("order@2"), "shop")
-    await register(art, HANGS, hold=True)
+    await register(art, HANGS, stage=True)
     await art.start(workflow_id="order@3")
     for number in range(4, 9):
-        await register(art, workflow_returning(number), hold=True)
+        await register(art, workflow_returning(number), stage=True)
     first = (await request_as(node, ART, "GET", f"{ORDER}/versions?limit=2"))[1]
     rest = (await request_as(node, ART, "GET", f"{ORDER}/versions?before={first['next_before']}"))[1]
     assert [each["version"] for each in first["versions"] + rest["versions"]] == [8, 7, 3, 2, 1]
-    assert (await art.releases.use("order")).executions == {3: 1}
+    assert (await art.releases.usage("order")).executions == {3: 1}
 
 
 async def test_invalid_release_options_are_rejected_with_the_field_name(art):
@@ -391,12 +391,12 @@ async def test_where_a_rule_asks_for_signers_only_a_signed_version_is_released(n
     key, file = Key(tmp_path / "ann"), json.dumps(workflow_returning(3, workflow_id="order")).encode()
     await request_as(node, ROOT, "POST", "/v1/access/keys/ann", {"key": key.public})
     await rules(node, f'forbid (principal, {WRITE}, resource) unless {{ context.signers.contains("ann") }};')
-    await register(art, file, signatures=[key.sign(file)], hold=True)
+    await register(art, file, signatures=[key.sign(file)], stage=True)
     await refused(art.releases.release("order@2"), "unsigned")
     await art.releases.set_label("order@3", "next")
     await art.releases.release("order@next")
     await art.releases.delete_label("order", "next")
-    assert (await art.releases.go_on("order")).release.status == "completed"
+    assert (await art.releases.resume("order")).release.status == "completed"
 
 
 async def test_a_late_rollback_does_not_undo_the_result_of_another_rollback(art):
@@ -462,7 +462,7 @@ async def test_every_pending_label_change_is_void_after_another_one(node, art, r
 async def test_a_version_that_rejects_previously_valid_inputs_is_rolled_back(node, art, more):
     await register(art, workflow_returning(3, inputs={"customer": {"required": True}}))
     await many(art, 50)
-    await register(art, workflow_returning(4, **more), hold=True)
+    await register(art, workflow_returning(4, **more), stage=True)
     await art.releases.release("order@4")
     for inputs, key in [({}, None)] * 5 + [({"customer": 1}, key) for key in (None, None, "k", "k")]:
         body = {"workflow_id": "order", "inputs": inputs, "idempotency_key": key}
@@ -503,7 +503,7 @@ async def test_a_call_that_moved_nothing_moves_nothing_when_it_is_repeated(node,
 async def test_the_release_of_an_older_version_can_be_rolled_back(art):
     await register(art, workflow_returning(3))
     await art.releases.release("order@2")
-    await art.releases.go_on("order")
+    await art.releases.resume("order")
     assert (await art.releases.rollback("order")).seen_at() == 3
 
 
@@ -526,7 +526,7 @@ async def test_an_approver_of_an_urgent_change_sees_the_previously_live_version(
 
 
 async def test_a_schedule_has_to_fit_both_versions_of_a_release(node, art):
-    await register(art, workflow_returning(3, inputs={"tax": {"required": True}}), hold=True)
+    await register(art, workflow_returning(3, inputs={"tax": {"required": True}}), stage=True)
     await art.releases.release("order@3", steps=[5])
     schedule = {"workflow": "order", "when": {"cron": "0 0 1 1 *"}}
     assert (await request_as(node, ART, "PUT", "/v1/schedules/s", schedule))[1]["detail"] == transcribed(

@@ -24,7 +24,7 @@ def test_a_customer_stays_on_one_version_in_children_too_and_is_never_stored_in_
         client.register_workflow(workflow_returning(1), workflow_id="order")
         assert client.run(workflow_id="order").final_output == 1
         client.register_workflow(
-            workflow_returning(2, policy=keyed, **classified), workflow_id="order", hold=True
+            workflow_returning(2, policy=keyed, **classified), workflow_id="order", stage=True
         )
         client.register_workflow(
             workflow_calling("order", {"customer": "{{ inputs.customer }}"}, **classified), workflow_id="shop"
@@ -33,7 +33,7 @@ def test_a_customer_stays_on_one_version_in_children_too_and_is_never_stored_in_
         first = sides("order")
         assert set(first) == {1, 2}
         assert sides("order") == [each["value"] for each in sides("shop")] == first
-        client.releases.go_on("order")
+        client.releases.resume("order")
         assert client.run(workflow_id="order").final_output == 1
     for file in (tmp_path / "n").rglob("*"):
         if file.is_file():
@@ -50,7 +50,7 @@ def test_a_start_stays_idempotent_when_classification_changes(tmp_path):
         cluster.add("w").client() as client,  # The worker forwards starts.
     ):
         client.register_workflow(workflow_returning(1), workflow_id="order")
-        client.register_workflow(workflow_returning(2, **CLASSIFIED), workflow_id="order", hold=True)
+        client.register_workflow(workflow_returning(2, **CLASSIFIED), workflow_id="order", stage=True)
         plain = run("plain")
         client.releases.release("order@2", steps=[50])
         classified = run("marked")
@@ -78,7 +78,7 @@ def test_a_key_that_fails_counts_only_where_the_old_version_would_start(tmp_path
     ):
         for id, (old, new, refused) in zip("abcdef", cases, strict=True):
             client.register_workflow(workflow_returning(1, **old), workflow_id=id)
-            client.register_workflow(workflow_returning(2, **new), workflow_id=id, hold=True)
+            client.register_workflow(workflow_returning(2, **new), workflow_id=id, stage=True)
             client.releases.release(f"{id}@2")
             for _ in range(2):
                 with pytest.raises(ApiError, match="tax"):

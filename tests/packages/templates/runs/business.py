@@ -88,7 +88,7 @@ def an_invoice_is_booked_once_and_to_the_account_on_file(used):
     request_deletion = [
         format_approval_step_id(execution_id, "approve") for execution_id in used.executions()[1::4]
     ]
-    titles = [used.client.decisions.question(each).title for each in request_deletion]
+    titles = [used.client.approvals.details(each).title for each in request_deletion]
     assert titles == ["ANOTHER BANK ACCOUNT: Book 119.5 EUR for Rice Mill?", "Book 57 EUR for Rice Mill?"]
 
 

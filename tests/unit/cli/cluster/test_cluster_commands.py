@@ -163,11 +163,11 @@ async def test_one_line_shows_fault_tolerance_and_pending_changes(
 
 async def test_one_line_names_the_nodes_that_block_the_feature_level(cluster: Cluster) -> None:
     assert feature_level_line(cluster) == ""
-    behind = replace(cluster, feature_level=1, feature_level_max=2, feature_level_held_by=["n2", "n3"])
+    behind = replace(cluster, feature_level=1, feature_level_max=2, feature_level_limited_by=["n2", "n3"])
     assert feature_level_line(behind) == transcribed("1", "2", "n2", "n3")
-    many = replace(behind, feature_level_held_by=[f"n{number}" for number in range(7)])
+    many = replace(behind, feature_level_limited_by=[f"n{number}" for number in range(7)])
     assert feature_level_line(many) == transcribed("n0", "n1", "n2", "n3", "n4", "2")
-    assert feature_level_line(replace(behind, feature_level_held_by=[])) == transcribed()
+    assert feature_level_line(replace(behind, feature_level_limited_by=[])) == transcribed()
 
 
 async def test_status_starts_with_the_fault_tolerance_line(leader: Served, command: Command) -> None:

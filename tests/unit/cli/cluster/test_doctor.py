@@ -79,7 +79,7 @@ URGENT = ChangeRequest(
     at="2026-01-02T09:00:00Z",
     until="2026-01-03T09:00:00Z",
     outcome=None,
-    may_agree=False,
+    may_approve=False,
     why_not=None,
     urgent="INC-812",
     raw={},
@@ -305,7 +305,7 @@ def test_values_within_the_thresholds_are_ok(facts: HealthFacts, check: str) -> 
 
 ALONE = replace(
     HEALTHY,
-    cluster=replace(CLUSTER, leader_id=None, losses_survived=-1, voters_live=1, members_up=1, answered_by="n1",
+    cluster=replace(CLUSTER, leader_id=None, losses_survived=-1, voters_live=1, members_up=1, served_by="n1",
                     executions_without_next_step=None, tasks_queued=None, tasks_running=None, next="Start the others."),
     members=(member("n1", lag_entries=None), member("n2", status="down"), member("n3", status="unknown")),
     clocks={"n1": 0.0}, clock_errors={},
@@ -383,7 +383,7 @@ OPEN = {
 LOADING = replace(
     HEALTHY,
     statuses={"n1": NODE_STATUS | {"modules": ["mysteps"]}},
-    members=(member("n1", has_walls=False, why_no_walls="bwrap is not installed"),),
+    members=(member("n1", has_sandbox=False, no_sandbox_reason="bwrap is not installed"),),
 )
 
 
@@ -404,7 +404,7 @@ def test_a_sandboxed_tenant_with_python_steps_needs_a_node_with_sandbox_support(
     assert (
         found(replace(LOADING, egress_log=egress, statuses={"n1": NODE_STATUS}), "walls").verdict == "unknown"
     )
-    members = (*LOADING.members, member("n2", has_walls=True))
+    members = (*LOADING.members, member("n2", has_sandbox=True))
     fixed = replace(LOADING, egress_log=egress | {"nodes_with_walls": 1}, members=members)
     assert (found(fixed, "walls").verdict, found(fixed, "walls").text) == ("ok", transcribed("n2", "n1"))
     assert found(fixed, "python steps").verdict == "ok"

@@ -1,0 +1,42 @@
+"""The packages that clusters have stored under earlier releases still load and run."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from benchmarks.history import source_of
+
+RUN = """
+import json, sys
+from importlib import import_module
+from pkgutil import walk_packages
+from thaiyyal.host.loading import load_package
+
+sys.path.insert(0, sys.argv[1])
+load_package("thaiyyal-tables", sys.argv[1])
+import thaiyyal_tables as tables
+
+for module in walk_packages(tables.__path__, "thaiyyal_tables."):
+    import_module(module.name)
+print(json.dumps(tables.read(bytes(tables.write([{"a": 1, "b": "x"}], output_type="EXCEL")))["rows"]))
+"""
+
+
+@pytest.mark.parametrize("release", ["2eb299d", "3215f3c"])
+def test_the_tables_package_writes_and_reads_a_workbook(release: str, tmp_path: Path) -> None:
+    """This package has a copy of the workflow language, which imports internal modules of `thaiyyal`."""
+    project = source_of(release) / "packages/tables"
+    build = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", tmp_path]
+    subprocess.run(build, cwd=project, check=True, capture_output=True)
+    shutil.unpack_archive(next(tmp_path.glob("*.whl")), tmp_path / "site", "zip")
+    done = subprocess.run(
+        [sys.executable, "-I", "-c", RUN, tmp_path / "site"], capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout) == [{"a": 1, "b": "x"}]
