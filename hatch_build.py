@@ -1,13 +1,14 @@
-"""A build hook that records the commit and the console's packages in the wheel and the sdist.
+"""A build hook that generates the client's modules, and records the commit and the console's packages.
 
-`thaiyyal-node self version` and `sbom` read them. A wheel that is built from an sdist reuses the files of the sdist.
-The hook also adds the manual's pages to the wheel, because `force-include` in pyproject.toml cannot omit the images.
+`thaiyyal-node self version` and `sbom` read the records. A wheel that is built from an sdist reuses the files of the
+sdist. The hook also adds the manual's pages to the wheel, because `force-include` in pyproject.toml cannot omit images.
 """
 
 from __future__ import annotations
 
 import json
 import runpy
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -20,11 +21,14 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is a bui
     """Adds the generated files to an archive. Hatchling calls it before and after it collects the files."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Generate the files, except for an editable install, which queries git at run time."""
-        if version == "editable":
-            return
+        """Generate the files. An editable install needs only the client, because it queries git at run time."""
         if sys.version_info < (3, 15):  # noqa: UP036 - pip checks `requires-python` only after the build
             sys.exit(f"Thaiyyal Node needs Python 3.15 or newer, but this is {sys.version.split()[0]}.")
+        if Path(self.root, "tools", "client").exists():  # An sdist has the generated modules instead.
+            subprocess.run([sys.executable, "-m", "tools.client"], cwd=self.root, check=True)
+        if version == "editable":
+            return
+        build_data["artifacts"] += ["/thaiyyal/_blocking/*.py", "/thaiyyal/_generated/*.py"]
         self._directory = tempfile.TemporaryDirectory()
         build = runpy.run_path(str(Path(self.root, "node", "system", "build.py")))
         made = {f"node/system/{build['BUILD_FILE']}": build["ask_git"](Path(self.root))}

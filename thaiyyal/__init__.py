@@ -14,7 +14,8 @@ Start with `client.py`. This package imports nothing from the rest of the projec
     contract/       connections, triggers and the other interfaces for step packages
     host/           the process that runs the code of a package
     _client/        the implementation of `Client`
-    _blocking/      `SyncClient` and its sub-APIs, generated from the async classes
+    _generated/     result classes and one-request methods, which `tools/client/` generates at build time
+    _blocking/      `SyncClient` and its sub-APIs, which are generated too
     _transport/     HTTP, credentials, retries and failover
     _backoff.py     exponential backoff, which the node uses too
 """

@@ -1,7 +1,9 @@
-"""A build hook that adds the `thaiyyal` package and the license to the client's wheel."""
+"""A build hook that generates the client's modules, and adds the `thaiyyal` package and the license to its wheel."""
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ class ClientFiles(BuildHookInterface):  # type: ignore[misc]  # hatchling is a b
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         project = Path(self.root).resolve().parents[1]
+        subprocess.run([sys.executable, "-m", "tools.client"], cwd=project, check=True)
         for file in [project / "thaiyyal/py.typed", *sorted(project.glob("thaiyyal/**/*.py"))]:
             name = file.relative_to(project)
             if name.parts[1] != "host":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import shutil
 import subprocess
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.history import source_of
+from benchmarks.history import LAST_RELEASE, ROOT, source_of
 
 RUN = """
 import json, sys
@@ -40,3 +41,15 @@ def test_the_tables_package_writes_and_reads_a_workbook(release: str, tmp_path: 
     )
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout) == [{"a": 1, "b": "x"}]
+
+
+def test_todays_packages_import_only_names_of_the_last_release() -> None:
+    """During a rolling upgrade, a new package also runs on the old nodes."""
+    imports = {
+        ast.unparse(node)
+        for file in ROOT.glob("packages/*/thaiyyal_*/**/*.py")
+        for node in ast.walk(ast.parse(file.read_bytes()))
+        if isinstance(node, ast.ImportFrom) and (node.module or "").partition(".")[0] == "thaiyyal"
+    }
+    assert imports
+    subprocess.run([sys.executable, "-c", "\n".join(imports)], cwd=source_of(LAST_RELEASE), check=True)

@@ -9,14 +9,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from tests.blocking_client import COMMAND, TARGET, generate, read_files
 from thaiyyal import Client, SyncClient
 from thaiyyal._transport.connection import ClusterConnection
-
-
-def test_the_generated_files_are_up_to_date() -> None:
-    stale = sorted({name for name, _ in generate().items() ^ read_files(TARGET).items()})
-    assert not stale, f"thaiyyal/_blocking/ is out of date. Run `{COMMAND}`."
 
 
 def method_pairs(calls: object, blocking: object) -> Iterator[tuple[Any, Any]]:

@@ -16,11 +16,12 @@ from urllib.parse import quote
 import aiohttp
 
 from thaiyyal._client.sub_apis import sub_api
+from thaiyyal._generated.client import ClientRequests
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.key_addresses import fixed_id
-from thaiyyal._transport.paging import get_pages, page_query
+from thaiyyal._transport.paging import get_pages
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal._transport.receivers import Receivers
 from thaiyyal.api.access.signing import signed_fields
@@ -105,7 +106,7 @@ _FINAL_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status
 _UNSET: Final = object()
 
 
-class Client:
+class Client(ClientRequests):
     """The async client. It owns a connection pool, so use it with `async with`, or call `close()`."""
 
     _time_travel: cached_property[TimeTravelCalls] = sub_api("debugging.time_travel", "TimeTravelCalls")
@@ -404,10 +405,6 @@ class Client:
                 query[name] = value
         return _as_mapping(await self._connection.call("GET", "/v1/usage", query=query))
 
-    async def queues(self) -> tuple[Mapping[str, Any], ...]:
-        """List the default queue, and those that were used recently, are paused, or are named by a worker."""
-        return tuple((await self._connection.call("GET", "/v1/queues"))["queues"])
-
     async def autoscale(
         self, queue: str | None = None, *, slots_per_worker: int | None = None
     ) -> Mapping[str, Any]:
@@ -429,55 +426,9 @@ class Client:
         response = await self._connection.call("POST", path, body={"reason": reason, "by": by}, repeatable=on)
         return tuple(response["queues"])
 
-    async def secrets(self) -> tuple[Mapping[str, Any], ...]:
-        """List the secrets with their names, timestamps and, if linked, their `place`. Values are never returned."""
-        return tuple((await self._connection.call("GET", "/v1/secrets"))["secrets"])
-
-    async def set_secret(self, name: str, value: str) -> None:
-        """Create or replace a secret. It is durable when this returns."""
-        await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}", body={"value": value})
-
-    async def link_secret(self, name: str, location: str) -> None:
-        """Link a secret to an external location, such as `vault:database/creds/refunds`.
-
-        This replaces any secret with the same name.
-        """
-        await self._connection.call(
-            "PUT", f"/v1/secrets/{_quote_segment(name)}/link", body={"place": location}
-        )
-
-    async def unlink_secret(self, name: str, *, force: bool = False) -> None:
-        """Remove the link to an external secret. This never deletes a secret that the cluster stores.
-
-        Without `force`, the call fails with `conflict` if the secret is in use.
-        """
-        await self._connection.call(
-            "DELETE", f"/v1/secrets/{_quote_segment(name)}/link", query={"force": "true"} if force else {}
-        )
-
-    async def delete_secret(self, name: str, *, force: bool = False) -> None:
-        """Delete a stored or linked secret. Without `force`, this fails with `conflict` if it is in use."""
-        await self._connection.call(
-            "DELETE", f"/v1/secrets/{_quote_segment(name)}", query={"force": "true"} if force else {}
-        )
-
     async def blockers(self) -> Mapping[str, Any]:
         """List everything that rejects new executions or keeps work from starting: `{"blockers", "truncated"}`."""
         return _as_mapping(await self._connection.call("GET", "/v1/blockers"))
-
-    async def breakers(self) -> tuple[Mapping[str, Any], ...]:
-        """List the circuit breakers that are not closed, are forced, or have counted calls recently."""
-        return tuple((await self._connection.call("GET", "/v1/breakers"))["breakers"])
-
-    async def force_breaker(
-        self, breaker_id: str, state: str, *, reason: str = "", by: str = ""
-    ) -> tuple[Mapping[str, Any], ...]:
-        """Force a circuit breaker to stay `open` or `closed`, or return it to `auto`."""
-        body = {"state": state, "reason": reason, "by": by}
-        response = await self._connection.call(
-            "POST", f"/v1/breakers/{_quote_segment(breaker_id)}/force", body=body
-        )
-        return tuple(response["breakers"])
 
     async def pause(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Pause an execution, so that no more of its tasks are dispatched.
@@ -821,37 +772,6 @@ class Client:
         if if_hash is not None:
             body["if_hash"] = if_hash
         return parse_workflow(await self._connection.call("POST", "/v1/workflows", body=body))
-
-    async def get_workflow(self, workflow_id: str, *, version: VersionPin = None) -> Workflow:
-        """Return a registered workflow (`order`, `order@8` or `order@staging`) with its definition."""
-        query = {} if version is None else {"version": str(version)}
-        return parse_workflow(
-            await self._connection.call("GET", f"/v1/workflows/{_quote_segment(workflow_id)}", query=query)
-        )
-
-    async def list_workflows(
-        self, *, limit: int = 100, cursor: str | None = None
-    ) -> tuple[tuple[Workflow, ...], str | None]:
-        """Return a page with the live version of each workflow, and the cursor for the next page."""
-        query = page_query(limit, cursor)
-        response = await self._connection.call("GET", "/v1/workflows", query=query)
-        return tuple(parse_workflow(item) for item in response["workflows"]), response["cursor"]
-
-    async def list_workflow_versions(
-        self, workflow_id: str, *, limit: int = 20, before: int | None = None
-    ) -> tuple[tuple[Workflow, ...], int | None]:
-        """Return a page of versions without definitions, newest first, and the `before` for the next page."""
-        query = {"limit": str(limit)} | ({} if before is None else {"before": str(before)})
-        response = await self._connection.call(
-            "GET", f"/v1/workflows/{_quote_segment(workflow_id)}/versions", query=query
-        )
-        return tuple(parse_workflow(item) for item in response["versions"]), response["next_before"]
-
-    async def delete_workflow(self, workflow_id: str, *, force: bool = False) -> None:
-        """Delete a workflow and all of its versions. Without `force`, this fails with `conflict` if it is in use."""
-        await self._connection.call(
-            "DELETE", f"/v1/workflows/{_quote_segment(workflow_id)}", query={"force": "true"} if force else {}
-        )
 
     async def validate(
         self,

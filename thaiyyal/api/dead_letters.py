@@ -20,68 +20,19 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
+from thaiyyal._generated.dead_letters import DeadLetter as DeadLetter
+from thaiyyal._generated.dead_letters import DeadLetterGroup as DeadLetterGroup
+from thaiyyal._generated.dead_letters import DeadLetterRequests
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import computed, decode, decode_all
 from thaiyyal._transport.paging import Listing, get_pages, page_query
 from thaiyyal._transport.payloads import upload_if_large
-from thaiyyal.models import Execution, Write, parse_execution
+from thaiyyal.models import Execution, parse_execution
 
 _UNSET: Final = object()
 # The node responds to a bulk action only when it has finished.
 _bulk_timeout_s: Final = 600.0
-
-
-@dataclass(frozen=True, slots=True)
-class DeadLetter:
-    """A step that failed permanently and waits for an operator.
-
-    `inputs` holds the step's inputs, and `raw` is the full response.
-    """
-
-    id: str
-    kind: str
-    queue: str
-    execution_id: str
-    workflow_id: str
-    step: str
-    path: tuple[int, ...]
-    error: Mapping[str, Any]
-    errors: tuple[Mapping[str, Any], ...]
-    attempts: int
-    generation: int
-    time: str
-    expires_at: str | None
-    fingerprint: str
-    tenant: str = "default"
-    step_type: str = ""
-    workflow_version: int | None = None
-    input_fixed_because: str | None = None
-    value_refused_because: str | None = None
-    inputs: Mapping[str, Any] | None = None
-    item: Any = None
-    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
-    writes: tuple[Write, ...] = ()  # only from `get`: in-doubt writes, and those that a redrive would send
-    if_purged: str | None = (
-        None  # the effect of a purge, if the step belongs to a compensation or to `finally`
-    )
-
-
-@dataclass(frozen=True, slots=True)
-class DeadLetterGroup:
-    """A group of dead letters with similar failures. `sample` is the id of the newest."""
-
-    fingerprint: str
-    count: int
-    first_at: str
-    last_at: str
-    workflow_id: str
-    step: str
-    code: str
-    message: str
-    queues: tuple[str, ...]
-    sample: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +46,7 @@ class DeadLetterBulkResult:
     sample: tuple[DeadLetter, ...] = field(metadata=computed(lambda item: item.get("sample", ())))
 
 
-class DeadLetterCalls:
+class DeadLetterCalls(DeadLetterRequests):
     """The methods of `client.dead_letters`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -115,11 +66,6 @@ class DeadLetterCalls:
         response = await self._connection.call("GET", "/v1/dead-letters:groups", query=query)
         groups = decode_all(DeadLetterGroup, response["groups"])
         return Listing(groups, response["groups_total"] > len(groups))
-
-    async def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
-        """Return a dead letter, optionally with its step's `inputs`. Once handled, it fails with `not_found`."""
-        query = {"inputs": "1"} if inputs else {}
-        return decode(DeadLetter, await self._connection.call("GET", _path(letter_id), query=query))
 
     async def redrive(
         self,
@@ -144,10 +90,6 @@ class DeadLetterCalls:
         return await self._change(
             letter_id, "resolve", {"value": await upload_if_large(self._connection, value)}
         )
-
-    async def purge(self, letter_id: str) -> Execution:
-        """Discard a dead letter, so that its step fails with the original error."""
-        return await self._change(letter_id, "purge", None)
 
     async def redrive_all(
         self, *, all: bool = False, dry_run: bool = False, resend_unknown: bool = False, **filters: Any

@@ -10,14 +10,13 @@ Results are the JSON objects of the HTTP API. A suggestion's number identifies o
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, TypedDict, Unpack, cast
+from typing import Any, TypedDict, Unpack
 from urllib.parse import quote
 
+from thaiyyal._generated.optimizer import OptimizerRequests
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.analytics.queries import JsonObject, query_tables
 from thaiyyal.api.executions.starts import Payload, parse_payload
-
-_ANALYSIS_TIMEOUT_S: Final = 310.0  # a node gives up waiting after 300 s
 
 
 class ExperimentOptions(TypedDict, total=False):
@@ -29,26 +28,11 @@ class ExperimentOptions(TypedDict, total=False):
     by_key: str | None
 
 
-class OptimizerCalls:
+class OptimizerCalls(OptimizerRequests):
     """The methods of `client.optimizer`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
-
-    async def suggestions(self, workflow_id: str) -> JsonObject:
-        """Return the suggestions of the last analysis, the running experiment, and earlier `outcomes`."""
-        return await self._call("GET", _path(workflow_id))
-
-    async def analyze(self, workflow_id: str) -> JsonObject:
-        """Analyze the workflow now, and return the same result as `suggestions`."""
-        return cast(
-            JsonObject,
-            await self._connection.call("POST", _path(workflow_id, "look"), answer_s=_ANALYSIS_TIMEOUT_S),
-        )
-
-    async def suggestion(self, workflow_id: str, number: int) -> JsonObject:
-        """Return a suggestion, with the definition `before` and `after` the change."""
-        return await self._call("GET", _path(workflow_id, number))
 
     async def plan(
         self, workflow_id: str, numbers: Sequence[int], **terms: Unpack[ExperimentOptions]
@@ -73,18 +57,6 @@ class OptimizerCalls:
         body = _without_none(numbers=list(numbers), reason=reason, **terms)
         return await query_tables(self._connection, "POST", _path(workflow_id, "try"), {}, body)
 
-    async def decline(self, workflow_id: str, number: int, *, reason: str = "") -> JsonObject:
-        """Decline a suggestion. It reappears only when its evidence has doubled."""
-        body = _without_none(reason=reason)
-        return await self._call("POST", _path(workflow_id, number, "decline"), body)
-
-    async def set_auto(self, workflow_id: str, on: bool) -> JsonObject:
-        """Turn automatic experiments on or off. They cover only suggestions that cannot change a result.
-
-        This fails with `conflict` for a workflow that is managed in Git.
-        """
-        return await self._call("PUT", _path(workflow_id, "auto"), {"on": on})
-
     async def what_if(
         self,
         workflow_id: str,
@@ -107,9 +79,6 @@ class OptimizerCalls:
             body["workflow"] = parse_payload(workflow)
         path = f"/v1/workflows/{quote(workflow_id, safe='')}/what-if"
         return await query_tables(self._connection, "POST", path, {}, body)
-
-    async def _call(self, method: str, path: str, body: Any = None) -> JsonObject:
-        return cast(JsonObject, await self._connection.call(method, path, body=body))
 
 
 def _path(workflow_id: str, *below: str | int) -> str:

@@ -3,55 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from thaiyyal._generated.project import Dependents as Dependents
+from thaiyyal._generated.project import ProjectRequests
+from thaiyyal._generated.project import ProjectResource as ProjectResource
+from thaiyyal._generated.project import ResourceName as ResourceName
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, decode_all
-from thaiyyal._transport.paging import page_query
+from thaiyyal._transport.decoding import decode_all
 
 
-@dataclass(frozen=True, slots=True)
-class ResourceName:
-    """The kind of a resource, such as `workflow` or `schedule`, and its name."""
-
-    kind: str
-    name: str
-
-
-@dataclass(frozen=True, slots=True)
-class ProjectResource:
-    """A resource, with the ID and the name of the project that owns it."""
-
-    kind: str
-    name: str
-    project: str
-    project_name: str
-
-
-@dataclass(frozen=True, slots=True)
-class Dependents:
-    """The dependents of a resource. `others` counts those that you may not see, or that exceed the limit."""
-
-    items: tuple[ResourceName, ...]
-    others: int
-    can_force: bool
-    """False if a dependent cannot exist without the resource, so that not even `force` deletes it."""
-
-
-class ProjectCalls:
+class ProjectCalls(ProjectRequests):
     """The methods of `client.projects`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
-
-    async def resources(
-        self, *, limit: int = 100, cursor: str | None = None
-    ) -> tuple[tuple[ProjectResource, ...], str | None]:
-        """Return a page of the resources that projects own, and the cursor for the next page."""
-        response = await self._connection.call(
-            "GET", "/v1/project-resources", query=page_query(limit, cursor)
-        )
-        return decode_all(ProjectResource, response["items"]), response["cursor"]
 
     async def assign(
         self,
@@ -74,8 +39,3 @@ class ProjectCalls:
         }
         response = await self._connection.call("POST", "/v1/project-resources:assign", body=body)
         return decode_all(ResourceName, response["skipped"])
-
-    async def dependents(self, kind: str, name: str) -> Dependents:
-        """Return the dependents of a `workflow`, `schedule`, `calendar`, `connection` or `secret`."""
-        query = {"kind": kind, "name": name}
-        return decode(Dependents, await self._connection.call("GET", "/v1/dependents", query=query))

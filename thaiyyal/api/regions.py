@@ -14,11 +14,13 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote
 
+from thaiyyal._generated.regions import DrillFields, RegionRequests, RegionsOverviewFields
+from thaiyyal._generated.regions import RegionDrain as RegionDrain
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import computed, decode, json_key
+from thaiyyal._transport.decoding import computed, decode
 from thaiyyal.errors import ApiError, ClientError, Unreachable
 
 _POLL_S: Final = 0.5
@@ -27,28 +29,7 @@ _leader_silence_s_max: Final = 180.0
 _PHASES: Final = ("preparing", "silent", "returning", "ended")
 
 
-@dataclass(frozen=True, slots=True)
-class RegionDrain:
-    """The progress of draining a region.
-
-    `drained` means that the region has neither the leader nor any tasks. `steps_waiting` counts the steps that may not
-    run in any other region.
-    """
-
-    region: str
-    draining: bool
-    since: str | None = None
-    by: str = ""
-    drained: bool = False
-    leads: bool = False
-    tasks_left: int | None = None
-    steps_waiting: int | None = None
-    detail: str = ""
-    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-
-
-@dataclass(frozen=True, slots=True)
-class Drill:
+class Drill(DrillFields):
     """A simulated outage of a region.
 
     - `phase`: `preparing`, `silent`, `returning` or `ended`.
@@ -57,26 +38,7 @@ class Drill:
     - `detail`: what the drill is waiting for, or its final report.
     """
 
-    number: int
-    region: str
-    for_s: float
-    phase: str
-    requested_at: str = field(metadata=json_key("asked_at"))
-    by: str = ""
-    silent_at: str | None = None
-    until: str | None = None
-    returned_at: str | None = None
-    ended_at: str | None = None
-    outcome: str | None = None
-    reason: str = ""
-    leader_before: str = ""
-    pause_s: float | None = None
-    took_over: str = ""
-    took_over_region: str = ""
-    tasks_repeated: int = 0
-    not_as_before: tuple[str, ...] = ()
-    detail: str = ""
-    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    __slots__ = ()
 
     @property
     def has_ended(self) -> bool:
@@ -108,30 +70,14 @@ class Region:
     drain: RegionDrain | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class RegionsOverview:
+class RegionsOverview(RegionsOverviewFields):
     """The status of all regions. `regions` is empty if no node has a region.
 
     `fatal` lists the regions whose loss would stop the cluster, and `missing` says what would fix that. Without a
     `leader_id`, this is the view of the node `served_by`, and the fields that only a leader knows are None.
     """
 
-    regions: tuple[Region, ...]
-    leader_id: str | None
-    survives_any_loss: bool | None
-    fatal: tuple[str, ...]
-    verdict: str
-    missing: tuple[str, ...]
-    warnings: tuple[str, ...]  # about `--home`
-    plans: tuple[str, ...]  # changes of voters and leader that wait for a stable cluster
-    commit_ms: float | None
-    drills: tuple[Drill, ...]  # newest first
-    served_by: str = field(default="", metadata=json_key("answered_by"))
-    # the region of the responding node
-    served_in: str = field(default="", metadata=json_key("answered_in"))
-    silent: bool = False  # the responding node is silenced by a drill
-    time: str = ""
-    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    __slots__ = ()
 
     @property
     def drill(self) -> Drill | None:
@@ -139,15 +85,11 @@ class RegionsOverview:
         return next((drill for drill in self.drills if not drill.has_ended), None)
 
 
-class RegionCalls:
+class RegionCalls(RegionRequests):
     """The methods of `client.regions`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
-
-    async def view(self) -> RegionsOverview:
-        """Return the nodes, voters and round-trip times of each region, with fault tolerance, drains and drills."""
-        return decode(RegionsOverview, await self._connection.call("GET", "/v1/regions"))
 
     async def drain(self, region: str) -> RegionDrain:
         """Move the leader and new tasks out of a region, and let its running tasks finish.

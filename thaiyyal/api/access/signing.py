@@ -5,24 +5,13 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
+
+from thaiyyal._generated.access_signing import SigningKey as SigningKey
 
 _PRIVATE: Final = re.compile(r"PRIVATE KEY ?----|PuTTY-User-Key-File")
 _BEGINS_PRIVATE: Final = re.compile(r"\s*(?:----[- ]BEGIN [\w ]*PRIVATE KEY|PuTTY-User-Key-File)")
 _PUBLIC: Final = re.compile(r"(?:ssh|ecdsa)-[\w@.-]{1,60}\s+AAAA|BEGIN SSH2 PUBLIC KEY")
-
-
-@dataclass(frozen=True, slots=True)
-class SigningKey:
-    """A public key whose signatures count as those of the signer `name`."""
-
-    name: str
-    fingerprint: str
-    type: str
-    comment: str
-    added_at: str
-    added_by: str
 
 
 def public_key_text(key: str | bytes) -> str:

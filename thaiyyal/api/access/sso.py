@@ -6,11 +6,11 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Final
 
+from thaiyyal._generated.access_sso import LoginCode as LoginCode
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, json_key
+from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.login_store import (
     StoredLogin,
     delete_login,
@@ -22,18 +22,6 @@ from thaiyyal._transport.login_store import (
 from thaiyyal.errors import ApiError, ClientError
 
 _SLOW_DOWN_S: Final = 5.0  # RFC 8628, 3.5
-
-
-@dataclass(frozen=True, slots=True)
-class LoginCode:
-    """The code that the user enters in a browser at `url`. `url_with_code` has it filled in."""
-
-    user_code: str
-    url: str = field(metadata=json_key("address"))
-    url_with_code: str | None = field(metadata=json_key("address_with_code"))
-    expires_in_s: float
-    interval_s: float
-    device_code: str = field(repr=False)
 
 
 class LoginCalls:

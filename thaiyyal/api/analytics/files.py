@@ -16,8 +16,12 @@ from dataclasses import dataclass
 from typing import Any, Final, cast
 from urllib.parse import quote
 
+from thaiyyal._generated.analytics_files import AnalyticsFilesRequests
+from thaiyyal._generated.analytics_files import ImportedLog as ImportedLog
+from thaiyyal._generated.analytics_files import TableFile as TableFile
+from thaiyyal._generated.analytics_files import TableFiles as TableFiles
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.decoding import decode
 from thaiyyal.files import File
 
 ChunkWriter = Callable[[bytes], object]
@@ -43,52 +47,7 @@ class ExportSummary:
     withheld: Sequence[Mapping[str, Any]] = ()  # facts that are NULL in some rows because of encrypted data
 
 
-@dataclass(frozen=True, slots=True)
-class ImportedLog:
-    """An imported XES event log.
-
-    `workflow` is its name in the tables. `notes` lists its deviations from the XES standard, each with `what`, `count`
-    and `text`.
-    """
-
-    name: str
-    workflow: str
-    cases: int
-    events: int
-    bytes: int
-    since: str
-    until: str
-    by: str
-    imported_at: str
-    notes: Sequence[Mapping[str, Any]]
-
-
-@dataclass(frozen=True, slots=True)
-class TableFile:
-    """An immutable Parquet file on one voter."""
-
-    name: str
-    table: str
-    tenant: str
-    day: str
-    rows: int
-    bytes: int
-    sha256: str
-
-
-@dataclass(frozen=True, slots=True)
-class TableFiles:
-    """A snapshot of the valid table files on the voter `node`. `tenant` is None if it covers all tenants."""
-
-    cluster_id: str
-    tenant: str | None
-    files: tuple[TableFile, ...]
-    complete_until: str
-    gaps: Sequence[Mapping[str, str]]
-    node: str
-
-
-class AnalyticsFiles:
+class AnalyticsFiles(AnalyticsFilesRequests):
     """The file methods of `client.analytics`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -135,20 +94,9 @@ class AnalyticsFiles:
         )
         return decode(ImportedLog, response)
 
-    async def logs(self) -> tuple[ImportedLog, ...]:
-        """List the imported logs, sorted by name."""
-        response = await self._connection.call("GET", "/v1/analytics/logs")
-        return decode_all(ImportedLog, response["logs"])
-
     async def delete_log(self, name: str) -> None:
         """Delete an imported log and its rows, or fail with `not_found`."""
         await self._connection.call("DELETE", _log_path(name), answer_s=_DELETE_TIMEOUT_S)
-
-    async def files(self, *, node: str | None = None, all_tenants: bool = False) -> TableFiles:
-        """List the Parquet files of the tables. Each voter has its own files, and `node` selects the voter."""
-        query = _without_none({"node": node, "all_tenants": "1" if all_tenants else None})
-        response = await self._connection.call("GET", "/v1/analytics/files", query=query, answer_s=30.0)
-        return decode(TableFiles, response)
 
     async def read_file(self, write: ChunkWriter, files: TableFiles, file: TableFile) -> None:
         """Pass a table file to `write` in chunks. This fails with `not_found` once the file has been merged."""

@@ -13,14 +13,15 @@ default is the last 7 days. Export and import are in `files.py`.
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
+from thaiyyal._generated.analytics_queries import AnalyticsRequests, RowsFields
+from thaiyyal._generated.analytics_queries import Column as Column
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
-from thaiyyal._transport.paging import all_items, pages
+from thaiyyal._transport.paging import pages
 from thaiyyal.api.analytics.files import AnalyticsFiles
 
 JsonObject = Mapping[str, Any]
@@ -45,27 +46,13 @@ class Period(TypedDict, total=False):
     version: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class Column:
-    """A column of a query result. `type` is the DuckDB type name."""
-
-    name: str
-    type: str
-
-
-@dataclass(frozen=True, slots=True)
-class Rows:
+class Rows(RowsFields):
     """The result of a SQL query.
 
     Cells are JSON values. Timestamps are RFC 3339 strings, intervals are seconds, and NaN is None.
     """
 
-    columns: tuple[Column, ...]
-    rows: Sequence[Sequence[Any]]
-    complete_until: str
-    gaps: Sequence[Mapping[str, str]]
-    node: str
-    withheld: Sequence[Mapping[str, Any]] = ()  # facts that are NULL in some rows because of encrypted data
+    __slots__ = ()
 
     def dicts(self) -> list[dict[str, Any]]:
         """Return each row as a dict keyed by column name. If names repeat, the last column wins."""
@@ -73,7 +60,7 @@ class Rows:
         return [dict(zip(names, row, strict=True)) for row in self.rows]
 
 
-class Analytics(AnalyticsFiles):
+class Analytics(AnalyticsFiles, AnalyticsRequests):
     """The methods of `client.analytics`. Each can raise `ApiError` or `Unreachable`.
 
     A query is not retried if it hit a limit, crashed its process, or lost its response after a long wait.
@@ -89,17 +76,9 @@ class Analytics(AnalyticsFiles):
         body = {"sql": sql, "params": dict(params or {}), "all_tenants": all_tenants}
         return decode(Rows, await self._query_tables("POST", "sql", body=body))
 
-    async def tables(self) -> tuple[JsonObject, ...]:
-        """List the analytics tables, each with `name`, `about` and `columns`."""
-        return tuple((await self._connection.call("GET", "/v1/analytics/tables"))["tables"])
-
     async def workflows(self) -> JsonObject:
         """Return the `workflows` that have executions in the tables, including imported logs."""
         return await self._query_tables("GET", "workflows")
-
-    async def status(self) -> tuple[JsonObject, ...]:
-        """Return the status of the analytics tables on each voter."""
-        return tuple((await self._connection.call("GET", "/v1/analytics/status"))["voters"])
 
     async def time(self, workflow: str, **period: Unpack[Period]) -> JsonObject:
         """Break down the time spent on the critical path into `kinds`, `steps`, `series` and `slowest`."""
@@ -154,85 +133,11 @@ class Analytics(AnalyticsFiles):
         """Return an SLO, or fail with `not_found`."""
         return await self._query_tables("GET", _item_path("goals", name))
 
-    async def put_slo(
-        self,
-        name: str,
-        *,
-        share: float,
-        within_s: float | None = None,
-        over_s: float | None = None,
-        notify: str | None = None,
-        workflow: str | None = None,
-    ) -> JsonObject:
-        """Create or replace an SLO for `workflow`, which defaults to `name`.
-
-        The fraction `share` (such as 0.99) of the executions in the last `over_s` seconds (28 days by default) must
-        complete, and must do so within `within_s` if that is set. The workflow `notify` is started once for each
-        breach.
-        """
-        given = {"within_s": within_s, "over_s": over_s, "notify": notify, "workflow": workflow}
-        body = {"share": share} | {field: value for field, value in given.items() if value is not None}
-        return await self._put("goals", name, body)
-
-    async def delete_slo(self, name: str) -> None:
-        """Delete an SLO, or fail with `not_found`."""
-        await self._connection.call("DELETE", f"/v1/analytics/{_item_path('goals', name)}")
-
     # --- saved queries and dashboards
-
-    async def queries(self) -> tuple[JsonObject, ...]:
-        """List all saved queries, sorted by name."""
-        return await self._list_all("queries")
-
-    async def query(self, name: str) -> JsonObject:
-        """Return a saved query, or fail with `not_found`. To run it, pass its `sql` field to `sql()`."""
-        return cast(
-            JsonObject, await self._connection.call("GET", f"/v1/analytics/{_item_path('queries', name)}")
-        )
-
-    async def put_query(self, name: str, sql: str, *, about: str = "") -> JsonObject:
-        """Validate and save a query without running it. An invalid query fails with `query_invalid`."""
-        return await self._put("queries", name, {"sql": sql, "about": about})
-
-    async def delete_query(self, name: str) -> None:
-        """Delete a saved query. This fails with `conflict` while a dashboard uses it."""
-        await self._connection.call("DELETE", f"/v1/analytics/{_item_path('queries', name)}")
-
-    async def dashboards(self) -> tuple[JsonObject, ...]:
-        """List all dashboards, sorted by name."""
-        return await self._list_all("dashboards")
-
-    async def dashboard(self, name: str) -> JsonObject:
-        """Return a dashboard, or fail with `not_found`."""
-        return cast(
-            JsonObject, await self._connection.call("GET", f"/v1/analytics/{_item_path('dashboards', name)}")
-        )
-
-    async def put_dashboard(self, name: str, panels: Sequence[JsonObject], *, title: str = "") -> JsonObject:
-        """Create or replace a dashboard.
-
-        Each panel has a `title`, either `query` (the name of a saved query) or `sql`, and `show` (`table`, `bars`,
-        `lines` or `number`).
-        """
-        return await self._put("dashboards", name, {"title": title, "panels": list(panels)})
-
-    async def delete_dashboard(self, name: str) -> None:
-        """Delete a dashboard, but not the saved queries that it uses."""
-        await self._connection.call("DELETE", f"/v1/analytics/{_item_path('dashboards', name)}")
 
     async def _query_tables(self, method: str, path: str, body: Any = None, **given: object) -> JsonObject:
         query = {name: str(value) for name, value in given.items() if value is not None}
         return await query_tables(self._connection, method, f"/v1/analytics/{path}", query, body)
-
-    async def _put(self, kind: str, name: str, body: JsonObject) -> JsonObject:
-        path = f"/v1/analytics/{_item_path(kind, name)}"
-        response = await self._connection.call(
-            "PUT", path, body=body, answer_s=_RESPONSE_TIMEOUT_S, not_repeated=_PROCESS_LOST
-        )
-        return cast(JsonObject, response)
-
-    async def _list_all(self, kind: str) -> tuple[JsonObject, ...]:
-        return tuple(await all_items(self._connection, f"/v1/analytics/{kind}", {"limit": _PAGE_SIZE}))
 
 
 async def query_tables(

@@ -21,13 +21,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._backoff import Backoff
+from thaiyyal._generated.approvals_decisions import ApprovalFields, ApprovalRequests, ChangeRequestFields
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, json_key
+from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import Listing, get_pages
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal._transport.values import for_receiver
@@ -53,8 +53,7 @@ _APPROVAL_PREFIX: Final = "approval:"
 _SIGNAL_PREFIX: Final = "signal:"
 
 
-@dataclass(frozen=True, slots=True)
-class ChangeRequest:
+class ChangeRequest(ChangeRequestFields):
     """An API call that needs, or needed, the approval of other people.
 
     - `urgent`: the reason for executing it before it was approved.
@@ -63,21 +62,7 @@ class ChangeRequest:
     - `raw`: the object as the API sent it.
     """
 
-    id: str
-    operation: str
-    resource: str = field(metadata=json_key("thing"))
-    by: str
-    status: str
-    waits_for: tuple[str, ...]
-    at: str
-    until: str
-    outcome: str | None
-    urgent: str | None
-    may_approve: bool = field(metadata=json_key("may_agree"))
-    why_not: str | None
-    raw: Mapping[str, Any] = field(repr=False)
-    send_again: bool = False
-    response: Mapping[str, Any] | None = field(default=None, repr=False, metadata=json_key("answer"))
+    __slots__ = ()
 
     @property
     def has_ended(self) -> bool:
@@ -111,30 +96,14 @@ class ChangeRequest:
         return self.outcome if includes_status else f"{self.status} {self.outcome}"
 
 
-@dataclass(frozen=True, slots=True)
-class Approval:
+class Approval(ApprovalFields):
     """An `approval` step in a list. With `may_answer`, it waits for the caller's decision.
 
     With `may_reply`, an approver has instead asked the caller for more information. If several approvals are required,
     `approved_by` lists the approvers so far, and `missing` is the number still needed.
     """
 
-    execution_id: str
-    workflow_id: str
-    step: str
-    signal: str
-    at: str
-    until: str | None
-    approved_by: tuple[str, ...] = field(metadata=json_key("agreed"))
-    missing: int
-    raw: Mapping[str, Any] = field(repr=False)
-    title: str | None = None
-    path: tuple[int, ...] = ()
-    may_reply: bool = False
-    may_answer: bool = True
-    status: str = "waiting"
-    requested_by: tuple[str, ...] = ()
-    trigger: str | None = None
+    __slots__ = ()
 
     @property
     def details_id(self) -> str:
@@ -157,7 +126,7 @@ def parse_approval_id(id: str) -> tuple[str, str]:
     return execution_id, name and _APPROVAL_PREFIX + name
 
 
-class ApprovalCalls:
+class ApprovalCalls(ApprovalRequests):
     """The methods of `client.approvals`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -177,37 +146,6 @@ class ApprovalCalls:
         # Release 0.23.0 does not send the field.
         is_truncated = found[-1].get("truncated", 200 in (len(requests), len(approvals)))
         return Listing(requests, is_truncated), Listing(approvals, is_truncated)
-
-    async def history(
-        self, *, limit: int = 50, cursor: str | None = None
-    ) -> tuple[tuple[Approval, ...], str | None]:
-        """Return a page of the open and closed approvals that the caller has requested or is an approver of.
-
-        The second item is the cursor of the next page. Even an empty page can have one.
-        """
-        query = {"all": "1", "limit": str(limit)} | ({"cursor": cursor} if cursor else {})
-        page = await self._connection.call("GET", "/v1/approvals", query=query)
-        return tuple(decode(Approval, each) for each in page["approvals"]), page["cursor"]
-
-    async def get(self, request: str) -> ChangeRequest:
-        """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""
-        return decode(ChangeRequest, await self._connection.call("GET", _path(request)))
-
-    async def approve(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """Approve a change request. The last required approval executes the call, and `outcome` has the result."""
-        return await self._decide(request, "agree", {"comment": comment})
-
-    async def reject(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """Reject a change request, so that its call is not executed."""
-        return await self._decide(request, "refuse", {"comment": comment})
-
-    async def withdraw(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """Withdraw one of the caller's own change requests."""
-        return await self._decide(request, "withdraw", {"comment": comment})
-
-    async def break_glass(self, request: str, *, reason: str) -> ChangeRequest:
-        """Execute the caller's own change request before it is approved, if its policy rule allows that."""
-        return await self._decide(request, "urgent", {"reason": reason})
 
     async def wait(self, request: str, *, timeout_s: float | None = None) -> ChangeRequest:
         """Wait until a change request has been executed, must be resent, or can no longer be executed.
@@ -288,10 +226,6 @@ class ApprovalCalls:
             return False
         return bool((await self._connection.call("GET", "/v1/whoami"))["subject"] == decision.by)
 
-    async def _decide(self, request: str, action: str, body: Mapping[str, str]) -> ChangeRequest:
-        path = f"{_path(request)}/{action}"
-        return decode(ChangeRequest, await self._connection.call("POST", path, body=body, repeatable=False))
-
 
 def poll_delays_s() -> Iterator[float]:
     """Yield growing delays for polling a change request, because approvers can take a long time."""
@@ -311,10 +245,6 @@ async def wait_for_stored_response(calls: ApprovalCalls, decision: ChangeRequest
 
 def _lacks_response(decision: ChangeRequest) -> bool:
     return decision.was_done and decision.response is None and not decision.send_again
-
-
-def _path(request: str) -> str:
-    return f"/v1/decisions/{quote(request, safe='')}"
 
 
 def _execution_path(*parts: str) -> str:

@@ -13,6 +13,7 @@ from datetime import date
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._generated.audit_compliance import ComplianceRequests
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.paging import get_pages
 
@@ -22,16 +23,11 @@ _REVIEW_BATCH_MAX: Final = 100
 """The most entries that a node accepts in each list of a review request."""
 
 
-class ComplianceCalls:
+class ComplianceCalls(ComplianceRequests):
     """The methods of `client.compliance`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
-
-    async def standards(self) -> Document:
-        """Return the supported `standards`, and all `checks` with the controls that they cover."""
-        found: Document = await self._connection.call("GET", "/v1/compliance/standards")
-        return found
 
     async def report(
         self,

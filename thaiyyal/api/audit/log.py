@@ -12,13 +12,14 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from thaiyyal._generated.audit_log import AuditRequests
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.audit.streams import StreamCalls
 
 Record = Mapping[str, Any]
 
 
-class AuditCalls:
+class AuditCalls(AuditRequests):
     """The methods of `client.audit`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -95,11 +96,6 @@ class AuditCalls:
         found: Mapping[str, Any] = await self._connection.call(
             "GET", f"/v1/audit/records/{number:d}/proof", query=_query_params(partition=partition)
         )
-        return found
-
-    async def finalize(self) -> Mapping[str, Any]:
-        """Finalize each partition's open segment, and return the `number`, `first` and `last` of that of `default`."""
-        found: Mapping[str, Any] = await self._connection.call("POST", "/v1/audit:seal")
         return found
 
 

@@ -12,12 +12,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal, cast
 from urllib.parse import quote
 
+from thaiyyal._generated.audit_streams import StreamRequests
 from thaiyyal._transport.connection import ClusterConnection
 
 Stream = Mapping[str, Any]
 
 
-class StreamCalls:
+class StreamCalls(StreamRequests):
     """The methods of `client.audit.streams`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -62,32 +63,6 @@ class StreamCalls:
         return cast(
             Stream, await self._connection.call("PUT", _path(name), query=_tenant_query(of), body=body)
         )
-
-    async def list(self, *, of: str | None = None) -> tuple[Stream, ...]:
-        """List the streams that the caller may see."""
-        return tuple(
-            (await self._connection.call("GET", "/v1/audit/streams", query=_tenant_query(of)))["streams"]
-        )
-
-    async def get(self, name: str, *, of: str | None = None) -> Stream:
-        """Return a stream, or fail with `not_found`."""
-        return cast(Stream, await self._connection.call("GET", _path(name), query=_tenant_query(of)))
-
-    async def pause(self, name: str, *, of: str | None = None) -> Stream:
-        """Pause a stream. It keeps its position in the log."""
-        return cast(
-            Stream, await self._connection.call("POST", f"{_path(name)}/pause", query=_tenant_query(of))
-        )
-
-    async def resume(self, name: str, *, of: str | None = None) -> Stream:
-        """Resume a paused stream from its position."""
-        return cast(
-            Stream, await self._connection.call("POST", f"{_path(name)}/resume", query=_tenant_query(of))
-        )
-
-    async def delete(self, name: str, *, of: str | None = None) -> None:
-        """Delete a stream, or fail with `not_found`."""
-        await self._connection.call("DELETE", _path(name), query=_tenant_query(of))
 
 
 def _path(name: str) -> str:

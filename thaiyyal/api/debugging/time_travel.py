@@ -16,6 +16,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
+from thaiyyal._generated.debugging_time_travel import FunctionFrame as FunctionFrame
+from thaiyyal._generated.debugging_time_travel import FunctionStack as FunctionStack
+from thaiyyal._generated.debugging_time_travel import FunctionTask as FunctionTask
+from thaiyyal._generated.debugging_time_travel import LoopIteration as LoopIteration
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import computed, decode, json_key
 from thaiyyal.models import Event, Execution
@@ -32,15 +36,6 @@ class EvaluationScope(TypedDict, total=False):
     at: int | None
     path: Sequence[int] | None
     step: str | None
-
-
-@dataclass(frozen=True, slots=True)
-class LoopIteration:
-    """An iteration of the loop `step` that has started."""
-
-    step: str
-    path: tuple[int, ...]
-    status: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,35 +140,6 @@ class ValueLineage:
         yield self
         for source in self.sources:
             yield from source.walk()
-
-
-@dataclass(frozen=True, slots=True)
-class FunctionFrame:
-    """One function on the stack of a task. `locals` is a mask if the caller may not see the values."""
-
-    file: str
-    line: int
-    function: str
-    source: str
-    locals: Any
-
-
-@dataclass(frozen=True, slots=True)
-class FunctionTask:
-    """An asyncio task of a workflow function, with its outermost frame first."""
-
-    frames: tuple[FunctionFrame, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class FunctionStack:
-    """The tasks of a workflow function after the event `at`. `problem` says why it could not be replayed."""
-
-    at: int
-    outcome: str | None
-    tasks: tuple[FunctionTask, ...]
-    problem: str | None
-    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
 
 class TimeTravelCalls:

@@ -18,6 +18,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypedDict, Unpack
 from urllib.parse import quote
 
+from thaiyyal._generated.editor_test_runs import SampleVerdict as SampleVerdict
+from thaiyyal._generated.editor_test_runs import StepScope as StepScope
+from thaiyyal._generated.editor_test_runs import TestRun as TestRun
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.payloads import upload_large_fields
@@ -38,20 +41,6 @@ class SampleDataSource(TypedDict, total=False):
 
 
 @dataclass(frozen=True, slots=True)
-class StepScope:
-    """The values that the expressions of a step can read.
-
-    `sources` lists the steps that feed it, and `missing` the upstream steps that have no value. `truncated` means that
-    long values were shortened.
-    """
-
-    names: Mapping[str, Any]
-    sources: tuple[str, ...] = field(metadata=json_key("from"))
-    missing: tuple[str, ...]
-    truncated: bool = field(metadata=json_key("cut"))
-
-
-@dataclass(frozen=True, slots=True)
 class ExpressionResult:
     """The `value` of an expression, or an `error` with its `position` in the text.
 
@@ -63,49 +52,6 @@ class ExpressionResult:
     error: str | None = None
     position: int | None = None
     missing: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class TestRun:
-    """The status and results of a test run.
-
-    `results` covers the tested step, if it was reached, and the other steps that ran. `given` lists the steps whose
-    value was supplied without running them. `took` has the durations in milliseconds.
-    """
-
-    __test__ = False  # Otherwise, pytest tries to collect this class when a test module imports it.
-
-    id: str
-    step: str | None
-    status: str
-    results: Mapping[str, Any]
-    given: tuple[str, ...]
-    error: Mapping[str, Any] | None
-    took: Mapping[str, float]
-    raw: Mapping[str, Any] = field(repr=False, compare=False)
-
-
-@dataclass(frozen=True, slots=True)
-class SampleVerdict:
-    """The outcome of a test run on sample data.
-
-    - `differences`: `{place, message, expected, found}` for each unmet expectation.
-    - `steps`: `{id, path, status, value, error, attempts, ports, sampled, cut}` for each step and loop iteration.
-    - `edges`: the indexes of the edges that were taken.
-    - `unused`: the steps that the sample mocks but the run did not reach.
-    """
-
-    id: str | None
-    status: str
-    passed: bool
-    final_output: Any
-    error: Mapping[str, Any] | None
-    differences: Sequence[Mapping[str, Any]]
-    steps: Sequence[Mapping[str, Any]]
-    steps_total: int
-    edges: Sequence[int]
-    unused: Sequence[str]
-    raw: Mapping[str, Any] = field(repr=False, compare=False)
 
 
 def parse_verdict(answer: Mapping[str, Any]) -> SampleVerdict:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, TypedDict
 from urllib.parse import quote
 
+from thaiyyal._generated.executions_forks import ForkPreview as ForkPreview
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, json_key
+from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.payloads import upload_large_fields
 from thaiyyal._transport.receivers import Receivers
@@ -53,22 +54,6 @@ class ForkPreviewStep:
     certain: bool = True
     event: int | None = None
     in_doubt: bool = False  # its write, or a write of its child, is in doubt in the original execution
-
-
-@dataclass(frozen=True, slots=True)
-class ForkPreview:
-    """The result of a fork's dry run.
-
-    `lines` is a readable summary. The lists may be truncated, but `counts` has the full totals.
-    """
-
-    at: int | None
-    reused: tuple[ForkPreviewStep, ...] = field(metadata=json_key("kept"))
-    runs: tuple[ForkPreviewStep, ...]
-    writes_again: tuple[ForkPreviewStep, ...]
-    counts: Mapping[str, int]
-    lines: tuple[str, ...]
-    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
 
 async def fork(

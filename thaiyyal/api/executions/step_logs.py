@@ -3,38 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
+from thaiyyal._generated.executions_step_logs import MissingLogs as MissingLogs
+from thaiyyal._generated.executions_step_logs import StepLine as StepLine
 from thaiyyal._transport.decoding import decode, decode_all
-
-
-@dataclass(frozen=True, slots=True)
-class StepLine:
-    """A line of a step's log. Lines from `ctx.log` or `logging` have the `stream` `log`, and `fields`."""
-
-    id: str
-    time: str
-    step: str
-    attempt: int
-    stream: Literal["stdout", "stderr", "log"]
-    text: str
-    node: str
-    path: tuple[int, ...] = ()
-    fields: Mapping[str, Any] = field(default_factory=dict)
 
 
 def parse_step_line(item: Mapping[str, Any]) -> StepLine:
     """Build a `StepLine` from its JSON object, ignoring fields that a newer server adds."""
     return decode(StepLine, item)
-
-
-@dataclass(frozen=True, slots=True)
-class MissingLogs:
-    """A reason why lines may be missing. `reason` is a stable code, and `message` explains it."""
-
-    reason: str
-    message: str
 
 
 class StepLines(tuple[StepLine, ...]):

@@ -12,14 +12,15 @@ import asyncio
 import hashlib
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Final
 from urllib.parse import quote
 
 from thaiyyal._backoff import Backoff
+from thaiyyal._generated.integrations_packages import PackageFields, PackageRequests
+from thaiyyal._generated.integrations_packages import PackageOnNode as PackageOnNode
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.decoding import decode
 from thaiyyal.files import File
 
 _RESPONSE_TIMEOUT_S: Final = 900.0  # a node unpacks and tests a package before it responds
@@ -28,40 +29,10 @@ Wheels = Iterable[Path | str] | Mapping[Path, Sequence[str]]
 """Wheel paths, or a mapping from each path to the names of the platforms that it was resolved for."""
 
 
-@dataclass(frozen=True, slots=True)
-class PackageOnNode:
-    """The `state` of a package on one node: `ready`, `unpacking`, `lacking` (see `reason`) or `down`."""
-
-    node: str
-    state: str
-    reason: str
-
-
-@dataclass(frozen=True, slots=True)
-class Package:
+class Package(PackageFields):
     """One version of a package. `pin` is `name==version`. The fields that can be None are not set in lists."""
 
-    pin: str
-    name: str
-    version: str
-    newest: bool
-    summary: str
-    added_at: str
-    added_by: str
-    bytes: int
-    steps: Sequence[str]
-    connections: Sequence[str]
-    triggers: Sequence[str]
-    nodes: tuple[PackageOnNode, ...]
-    described: Mapping[str, Any] | None = None
-    versions: Sequence[str] | None = None
-    wheels: Sequence[Mapping[str, Any]] | None = None
-    needed_by: Sequence[Mapping[str, str]] | None = None
-    needed_total: int | None = None
-    lock: str | None = None
-    workflows: Sequence[str] = ()
-    in_history: bool | None = None
-    usable: bool = True
+    __slots__ = ()
 
     @property
     def lacking(self) -> dict[str, str]:
@@ -69,7 +40,7 @@ class Package:
         return {each.node: each.reason for each in self.nodes if each.state in ("unpacking", "lacking")}
 
 
-class PackageCalls:
+class PackageCalls(PackageRequests):
     """The methods of `client.packages`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -101,10 +72,6 @@ class PackageCalls:
             package = await self.get(package.pin)
         return package
 
-    async def list(self) -> tuple[Package, ...]:
-        """List the packages by name, newest version first."""
-        return decode_all(Package, (await self._connection.call("GET", "/v1/packages"))["packages"])
-
     async def get(self, name: str) -> Package:
         """Return a package by its pin, or the newest version of a name. An unknown one fails with `not_found`."""
         return decode(Package, await self._connection.call("GET", _path(name)))
@@ -117,10 +84,6 @@ class PackageCalls:
         """
         path = _path(name) + ("?drop_versions=1" if drop_versions else "")
         await self._connection.call("DELETE", path, repeatable=False)
-
-    async def machines(self) -> Mapping[str, Any]:
-        """Return the Python versions and CPU architectures of the nodes, as `GET /v1/machines` does."""
-        return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/machines", answer_s=30.0))
 
 
 def _path(name: str) -> str:

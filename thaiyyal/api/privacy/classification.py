@@ -9,109 +9,26 @@ For example:
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import fields
 from typing import Any
 from urllib.parse import quote
 
+from thaiyyal._generated.privacy_classification import Classification as Classification
+from thaiyyal._generated.privacy_classification import ClassificationRequests
+from thaiyyal._generated.privacy_classification import DataFlow as DataFlow
+from thaiyyal._generated.privacy_classification import DataFlowExit as DataFlowExit
+from thaiyyal._generated.privacy_classification import DataFlowStep as DataFlowStep
+from thaiyyal._generated.privacy_classification import ReencryptionResult as ReencryptionResult
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
-from thaiyyal._transport.decoding import decode, json_key
+from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import pages
-from thaiyyal.api.workflows.names import VersionPin
 
 DataClassesByName = Mapping[str, str | Sequence[str]]
 _SAMPLE_IDS_MAX = 20
 
 
-@dataclass(frozen=True, slots=True)
-class Classification:
-    """The data classes of a workflow's inputs and steps, stored separately from its definition.
-
-    `warnings` describes what the classification does not cover.
-    """
-
-    workflow: str
-    subjects: Sequence[str]
-    inputs: Mapping[str, Sequence[str]]
-    steps: Mapping[str, Sequence[str]]
-    warnings: Sequence[str]
-
-
-@dataclass(frozen=True, slots=True)
-class DataFlowStep:
-    """The data classes that pass through one step.
-
-    `classes` covers its result, `seen` covers everything that it receives, and `introduces` covers the data that it
-    introduces. `subjects` identifies the data subjects of a loop's items.
-    """
-
-    id: str
-    type: str
-    classes: Sequence[str]
-    seen: Sequence[str]
-    introduces: Sequence[str] = field(metadata=json_key("brings"))
-    declassifies: bool = field(metadata=json_key("lets_go"))
-    subjects: Sequence[str]
-
-
-@dataclass(frozen=True, slots=True)
-class DataFlowExit:
-    """A point at which classified data leaves a workflow.
-
-    `kind` is `http`, `client`, `python`, `sub_workflow` or `cache`. The destination `to` may be `computed`.
-    """
-
-    step: str
-    kind: str
-    to: str
-    classes: Sequence[str]
-
-
-@dataclass(frozen=True, slots=True)
-class DataFlow:
-    """The flow of classified data through a workflow.
-
-    `classes` and `hosts` include sub-workflows. `sub_workflows` is keyed by step, with None for a sub-workflow that
-    cannot be traced.
-    """
-
-    workflow: str
-    version: int
-    classes: Sequence[str]
-    subjects: Sequence[str]
-    inputs: Mapping[str, Sequence[str]]
-    steps: Sequence[DataFlowStep]
-    state: Sequence[str]
-    exits: Sequence[DataFlowExit]
-    hosts: Mapping[str, Sequence[str]]
-    sub_workflows: Mapping[str, DataFlow | None]
-    warnings: Sequence[str]
-
-
-@dataclass(frozen=True, slots=True)
-class ReencryptionResult:
-    """The number of executions with each re-encryption outcome. `…_ids` and `failures` list the first few.
-
-    - `encrypted`: were encrypted.
-    - `past_time`: were encrypted, and have a data class whose retention time has passed.
-    - `without_subject`: were encrypted, but their data subject could not be determined.
-    - `later`: have not ended, or were started by an execution that has not ended.
-    - `payloads_staying`: counts the old large values that remain because they are used elsewhere.
-    """
-
-    encrypted: int = field(default=0, metadata=json_key("sealed"))
-    unchanged: int = 0
-    past_time: int = 0
-    without_subject: int = 0
-    without_subject_ids: Sequence[str] = ()
-    later: int = 0
-    later_ids: Sequence[str] = ()
-    failed: int = 0
-    failures: Mapping[str, str] = field(default_factory=dict)
-    payloads_staying: int = 0
-
-
-class ClassificationCalls:
+class ClassificationCalls(ClassificationRequests):
     """The methods of `client.classification`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -129,22 +46,6 @@ class ClassificationCalls:
         listed = [subjects] if isinstance(subjects, str) else list(subjects)
         body = {"subjects": listed, "inputs": dict(inputs or {}), "steps": dict(steps or {})}
         return decode(Classification, await self._connection.call("PUT", _path(workflow), body=body))
-
-    async def get(self, workflow: str) -> Classification:
-        """Return a workflow's stored classification, or fail with `not_found`."""
-        return decode(Classification, await self._connection.call("GET", _path(workflow)))
-
-    async def remove(self, workflow: str) -> None:
-        """Remove a workflow's stored classification, or fail with `not_found`. Encrypted data stays encrypted."""
-        await self._connection.call("DELETE", _path(workflow))
-
-    async def data_flow(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
-        """Return the data flow of a registered workflow, using both its inline and its stored classification."""
-        query = {} if version is None else {"version": str(version)}
-        return decode(
-            DataFlow,
-            await self._connection.call("GET", f"/v1/workflows/{quote(workflow, safe='')}/data", query=query),
-        )
 
     async def reclassify(
         self,

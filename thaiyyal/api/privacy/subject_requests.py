@@ -18,6 +18,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 from typing import IO, Any, Final
 
+from thaiyyal._generated.privacy_subject_requests import SubjectRequests
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.paging import pages
 from thaiyyal.errors import ApiError, ApprovalRequired, Unreachable
@@ -33,15 +34,11 @@ _TAIL_BYTES: Final = 8192
 _EXAMPLES_MAX: Final = 5
 
 
-class SubjectRequestCalls:
+class SubjectRequestCalls(SubjectRequests):
     """The methods of `client.subject_requests`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
-
-    async def find(self, subject: str, *, limit: int = 100, cursor: str | None = None) -> JsonObject:
-        """Return a page of the subject's classified data: `items`, `cursor` and, on the first page, `totals`."""
-        return await self._post("find", subject=subject, limit=limit, cursor=cursor)
 
     async def search(self, subject: str, *, progress: ProgressCallback | None = None) -> JsonObject:
         """Find the `places` where the subject appears in unclassified values.
@@ -73,10 +70,6 @@ class SubjectRequestCalls:
             by_id |= fresh  # an execution may be on several pages
         reads = [read for each in by_id.values() for read in each]
         return {"reads": sorted(reads, key=lambda read: read["at"], reverse=True), **counts}
-
-    async def check(self, workflow_id: str | None = None, *, sample: int = 50) -> JsonObject:
-        """Find the unclassified `places` in the newest executions that appear to hold personal data."""
-        return await self._post("check", workflow_id=workflow_id, sample=sample)
 
     async def export(
         self,

@@ -13,8 +13,8 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final, Literal, TypedDict, Unpack, cast
 from urllib.parse import quote
 
+from thaiyyal._generated.templates_calls import TemplateRequests
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.paging import all_items
 from thaiyyal._transport.pending import FIRST_WAIT_S
 from thaiyyal.models import TERMINAL
 
@@ -66,7 +66,7 @@ class TemplateUpdateOptions(TemplateUseOptions, total=False):
     force: bool
 
 
-class TemplateCalls:
+class TemplateCalls(TemplateRequests):
     """The methods of `client.templates`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -121,28 +121,6 @@ class TemplateCalls:
         result has only `registered`.
         """
         return await self._register(f"/v1/workflows/{quote(workflow_id, safe='')}/template/update", how)
-
-    async def origin(self, workflow_id: str) -> JsonObject:
-        """Return a workflow's source template and its `state`, or fail with `not_found` if it has none."""
-        return await self._call("GET", f"/v1/workflows/{quote(workflow_id, safe='')}/template")
-
-    async def origins(self) -> Sequence[JsonObject]:
-        """Return the `origin` of every workflow that was created from a template."""
-        return await all_items(self._connection, "/v1/workflows:from-templates", {"limit": "500"})
-
-    async def sample_from(self, execution_id: str) -> JsonObject:
-        """Build a `sample` from the data that a finished execution received. Classified data is always `withheld`."""
-        path = f"/v1/executions/{quote(execution_id, safe='')}/sample"
-        return await self._call("GET", path, answer_s=_RESPONSE_TIMEOUT_S)
-
-    async def find_secrets(self, texts: Sequence[str]) -> JsonObject:
-        """Search texts for the secrets and connection passwords that the caller may set.
-
-        The result has `found` and `passed_over`.
-        """
-        return await self._call(
-            "POST", "/v1/secrets:find", body={"texts": list(texts)}, answer_s=_RESPONSE_TIMEOUT_S
-        )
 
     async def package_files(self, catalogue: str) -> Sequence[JsonObject]:
         """List the wheels and lock files of a catalogue, each with `file`, `sha256` and `bytes`."""

@@ -13,12 +13,13 @@ import asyncio
 import io
 import zipfile
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._generated.templates_catalogues import Catalogue as Catalogue
+from thaiyyal._generated.templates_catalogues import CatalogueRequests
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.decoding import decode
 from thaiyyal.api.access.signing import public_key_text
 from thaiyyal.files import File
 
@@ -29,45 +30,7 @@ Files = Mapping[str, bytes]
 """The files of a folder, keyed by relative path, such as `catalogue.json` or `orders/workflow.json`."""
 
 
-@dataclass(frozen=True, slots=True)
-class Catalogue:
-    """A catalogue of templates.
-
-    - `of`: the scope, which is `release`, `cluster` or `tenant`.
-    - `kind`: `built-in`, `folder`, `git` or `http`.
-    - `signer`: the `fingerprint` and `comment` of the signing key.
-    - `number`: the revision that is in use.
-    - `problem`: the reason why the last refresh failed.
-    - `invalid`: the `name` and `reason` of each excluded template. Not set in lists.
-    - `packages`: the `file`, `sha256` and `bytes` of each wheel. Not set in lists.
-    """
-
-    name: str
-    of: str
-    kind: str
-    source: str | None
-    ref: str | None
-    connection: str | None
-    signer: Mapping[str, str] | None
-    number: int | None
-    commit: str | None
-    expires_at: str | None
-    expired: bool
-    templates: int
-    left_out: int
-    bytes: int | None
-    every_s: int | None
-    added_at: str | None
-    added_by: str | None
-    taken_at: str | None
-    checked_at: str | None
-    problem: str | None
-    invalid: tuple[Mapping[str, str], ...] = ()
-    packages: tuple[Mapping[str, Any], ...] = ()
-    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-
-
-class CatalogueCalls:
+class CatalogueCalls(CatalogueRequests):
     """The methods of `client.catalogues`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -103,14 +66,6 @@ class CatalogueCalls:
             ),
         )
 
-    async def list(self) -> tuple[Catalogue, ...]:
-        """List the built-in catalogue, followed by those of the cluster and the tenant."""
-        return decode_all(Catalogue, (await self._connection.call("GET", "/v1/catalogues"))["catalogues"])
-
-    async def get(self, name: str) -> Catalogue:
-        """Return a catalogue, or fail with `not_found`."""
-        return decode(Catalogue, await self._connection.call("GET", _path(name)))
-
     async def refresh(self, name: str, *, files: Files | None = None) -> Catalogue:
         """Reload a catalogue. For a folder catalogue, pass its `files`.
 
@@ -120,10 +75,6 @@ class CatalogueCalls:
         return decode(
             Catalogue, await self._connection.call("POST", path, body=body, answer_s=_RESPONSE_TIMEOUT_S)
         )
-
-    async def remove(self, name: str) -> None:
-        """Remove a catalogue with its key and revision number, or fail with `not_found`."""
-        await self._connection.call("DELETE", _path(name))
 
     async def _upload_files(self, files: Files | None) -> dict[str, Any]:
         if files is None:

@@ -6,21 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from thaiyyal._generated.triggers_message_triggers import DryRunStart as DryRunStart
+from thaiyyal._generated.triggers_message_triggers import Partition as Partition
 from thaiyyal._transport.decoding import computed, decode, json_key
-
-
-@dataclass(frozen=True, slots=True)
-class Partition:
-    """A partition of a trigger's messages, and the `node` that reads it. See `MessageTriggerStatus`."""
-
-    name: str
-    node: str | None
-    state: str
-    why: str
-    position: str | None
-    lag: int | None = field(metadata=json_key("behind"))
-    rate_per_s: float
-    messages: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,21 +38,6 @@ class MessageTriggerStatus:
     partitions: tuple[Partition, ...]
     warnings: tuple[str, ...] = ()
     possible_loss: Mapping[str, Any] | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class DryRunStart:
-    """An execution that a message would start.
-
-    `refused` says why it would fail immediately. `withheld` says why `event` and `inputs` are None.
-    """
-
-    partition: str
-    position: str | None
-    event: Any
-    inputs: Mapping[str, Any] | None
-    refused: str
-    withheld: str
 
 
 def parse_trigger_status(answer: Mapping[str, Any]) -> MessageTriggerStatus:

@@ -16,23 +16,14 @@ from typing import Final
 from urllib.parse import quote
 
 from thaiyyal._backoff import Backoff
+from thaiyyal._generated.workflows_migrations import MigrationGroup as MigrationGroup
+from thaiyyal._generated.workflows_migrations import MigrationRequests
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import computed, decode, decode_all, json_key
+from thaiyyal._transport.decoding import computed, decode, json_key
 from thaiyyal._transport.key_addresses import fixed_id
 
 _POLL_FIRST_S, _POLL_MAX_S = 0.05, 0.5
 _DRY_RUN_TIMEOUT_S: Final = 60.0
-
-
-@dataclass(frozen=True, slots=True)
-class MigrationGroup:
-    """A group of executions with the same refusal or effect. `executions` lists the first five."""
-
-    reason: str
-    step: str | None
-    message: str
-    count: int
-    executions: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +55,7 @@ class Migration:
     movable: Sequence[str] = ()  # In a dry run, the oldest 1,000 executions that could move.
 
 
-class MigrationCalls:
+class MigrationCalls(MigrationRequests):
     """The methods of `client.migrations`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -101,10 +92,6 @@ class MigrationCalls:
         )
         return decode(Migration, await self._connection.call("POST", path, body=body, answer_s=answer_s))
 
-    async def get(self, workflow_id: str, migration_id: str) -> Migration:
-        """Return the progress of a migration."""
-        return decode(Migration, await self._connection.call("GET", _path(workflow_id, migration_id)))
-
     async def wait(
         self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
     ) -> Migration:
@@ -115,16 +102,6 @@ class MigrationCalls:
                 on_progress(migration)
             await asyncio.sleep(backoff.advance())
         return migration
-
-    async def stop(self, workflow_id: str, migration_id: str) -> Migration:
-        """Stop a migration. Executions that have already moved stay on the target version."""
-        return decode(
-            Migration, await self._connection.call("POST", _path(workflow_id, migration_id, "stop"))
-        )
-
-    async def list(self, workflow_id: str) -> tuple[Migration, ...]:
-        """List the migrations of a workflow, newest first."""
-        return decode_all(Migration, (await self._connection.call("GET", _path(workflow_id)))["migrations"])
 
 
 def _path(workflow_id: str, *more: str) -> str:
