@@ -13,7 +13,7 @@ TEST_STAMP := $(VENV)/.ready-to-test
 CHECK_VENV = [ -n "$$($(BIN)/python -I node/system/interpreter.py 2>/dev/null)" ] || { echo "Thaiyyal Node needs Python 3.15 or newer, \
 	but $(VENV) has $$($(BIN)/python --version 2>&1). Remove it with 'rm -r $(VENV)', and run make again."; exit 1; }
 
-.PHONY: help run test check format unit soak bench dist packages docs clean
+.PHONY: help client run test check format unit soak bench dist packages docs clean
 help:
 	@sed -n '2,3p' Makefile | cut -c3-
 	@echo "  make check   ruff, mypy --strict, import rules        make format  rewrite in the house style"
@@ -41,6 +41,12 @@ $(TEST_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
 	@! $(BIN)/pip config list | grep -qE 'index|proxy|trusted-host' && $(PIP_INSTALL) uv && \
 		$(BIN)/uv pip install -q --python $(BIN)/python -c requirements.lock -e '.[test]' || $(PIP_INSTALL) -e '.[test]'
 	@touch $@ $(RUN_STAMP)
+
+# The generated modules of the client are not committed. The generator returns at once if they are up to date.
+$(RUN_STAMP) $(TEST_STAMP): | client
+client: | $(VENV)/bin/python
+	@$(CHECK_VENV)
+	@$(BIN)/python -m tools.client
 
 run: $(RUN_STAMP)
 	@$(BIN)/python -m examples.quickstart $(if $(ONCE),--once)
@@ -73,5 +79,5 @@ docs: $(TEST_STAMP)
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict && echo "open build/site/index.html"
 
 clean:
-	rm -rf $(VENV) .run build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache .coverage*
+	rm -rf $(VENV) thaiyyal/_blocking thaiyyal/_generated .run build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache .coverage*
 	find . -name __pycache__ -prune -exec rm -rf {} +

@@ -20,7 +20,9 @@ LAST_RELEASE: Final = "3215f3c"
 RELEASED_PYTHON: Final = "3.11"
 """The oldest Python that the releases up to `LAST_RELEASE` support."""
 PACKAGES: Final = ("cli", "node", "raft", "gossip", "thaiyyal")
-_PRODUCT: Final = frozenset({*PACKAGES, "workflow", "examples", "templates", "packages", "pyproject.toml"})
+_PRODUCT: Final = frozenset(
+    {*PACKAGES, "workflow", "examples", "templates", "packages", "tools", "pyproject.toml"}
+)
 """The paths to extract. Only versions up to 0.22.0 have the package `workflow`."""
 
 
@@ -98,11 +100,18 @@ def _extract(commit: str, folder: Path) -> None:
     content = _git("archive", "--format=zip", "-0", commit, *_PRODUCT.intersection(names))
     with zipfile.ZipFile(io.BytesIO(content)) as archive:
         archive.extractall(folder)
+    generate_client(folder)
     # Without its own metadata, the old code would report the version that is installed.
     number = tomllib.loads((folder / "pyproject.toml").read_text("utf-8"))["project"]["version"]
     metadata = folder / f"thaiyyal_node-{number}.dist-info" / "METADATA"
     metadata.parent.mkdir()
     metadata.write_text(f"Metadata-Version: 2.1\nName: thaiyyal-node\nVersion: {number}\n")
+
+
+def generate_client(source: Path) -> None:
+    """Generate the client's modules in a copy of a commit. Releases up to 0.23.0 have them committed."""
+    if (source / "tools" / "client").exists():
+        subprocess.run([sys.executable, "-m", "tools.client"], cwd=source, check=True)
 
 
 def _git(*arguments: str) -> bytes:

@@ -22,7 +22,7 @@ from typing import Final
 from benchmarks.harness.node_source import ROOT, program_and_folder
 from benchmarks.harness.node_under_test import running_nodes
 from benchmarks.harness.report import children_of, machine, print_table, process_use
-from benchmarks.history import LAST_RELEASE
+from benchmarks.history import LAST_RELEASE, generate_client
 
 WORKFLOW: Final = {"nodes": [{"id": "one", "type": "number", "data": {"value": 1}}], "edges": []}
 
@@ -64,6 +64,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         archive = subprocess.check_output(["git", "archive", options.against, ":!tests"], cwd=ROOT)
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+        generate_client(Path(folder))
         _, *rounds = [
             [asyncio.run(measure(tree)) for tree in (Path(folder), ROOT)] for _ in range(options.rounds + 1)
         ]
