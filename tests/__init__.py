@@ -1,1 +1,1 @@
-"""All tests. `suites.toml` decides which of them run when, and CONTRIBUTING.md explains where a new test belongs."""
+"""All tests. Their folders and markers decide when they run, and CONTRIBUTING.md explains where a new test belongs."""

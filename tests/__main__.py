@@ -9,7 +9,6 @@ python -m tests --list          the names of all suites
 from __future__ import annotations
 
 import argparse
-import os
 import shutil
 import signal
 import sys
@@ -18,15 +17,14 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from typing import Final
 
-from tests.runner import budget, rotation, suites
+from tests.runner import rotation, suites
 from tests.runner.execution import RESULTS, Result, Runner
 from tests.runner.suites import ROOT, Suite
 
 FLAKY_MAX: Final = 3
-PARALLEL_TIERS: Final = 3  # One more than the two cores that the suite is sized for, because tests also wait.
+TIERS_CPU_S_MAX: Final = 1800  # All that two cores provide in the 15 minutes of `make test`.
 DISK_BYTES_MIN: Final = 4 << 30  # Each node preallocates 128 MiB.
 
 
@@ -39,9 +37,6 @@ def main() -> int:
     parser.add_argument(
         "--ci", type=int, metavar="SECONDS", help="run the browser paths and the shards that fit"
     )
-    parser.add_argument(
-        "--record", action="store_true", help="save the CPU times in tests/data/cpu_times.json"
-    )
     parser.add_argument("--list", action="store_true", help="list the suites")
     arguments = parser.parse_args()
     try:
@@ -52,8 +47,8 @@ def main() -> int:
         parser.error(f"There is no suite named {', '.join(unknown)}. Choose from: {', '.join(known)}.")
     if arguments.list:
         for suite in known.values():
-            size = f"{suite.cpu_budget_s} CPU s" if suite.kind == "tier" else f"{suite.seconds} s"
-            print(f"{suite.kind:10}{suite.name:24}{size:>10}  {suite.about}")
+            duration = f"{suite.seconds} s" if suite.seconds else ""
+            print(f"{suite.kind:10}{suite.name:24}{len(suite.files):4} files{duration:>8}  {suite.about}")
         return 0
 
     # A shell ignores SIGINT in background jobs, and the nodes that the tests interrupt would inherit that.
@@ -68,33 +63,23 @@ def main() -> int:
 
     runner, flaky_before = Runner(), []
     if arguments.ci is not None:
-        flaky_before = [test for tier in of_kind("tier") for test in runner.flaky_before(tier)]
+        flaky_before = [
+            test for tier in of_kind("tier") for test in runner.last_report(tier).get("flaky", ())
+        ]
         results = run_for_ci(runner, of_kind("ci"), of_kind("shard"), arguments.ci)
     else:
         default = of_kind("shard", "endurance") if arguments.soak else of_kind("tier")
         results = run_in_order(runner, [known[name] for name in arguments.names] or default)
-    for result in results:
-        if arguments.record and result.cpu_s:
-            budget.record(result.name, result.cpu_s)
     return summarize(results, flaky_before)
 
 
 def run_in_order(runner: Runner, chosen: Sequence[Suite]) -> list[Result]:
-    """Run the tiers without real leases side by side, and then each other suite alone.
-
-    One process for each tier is cheaper than several workers, which would each collect all of its tests. The longest
-    tier gets the larger share of the CPU, so that it does not finish long after the others.
-    """
-    parallel = [suite for suite in chosen if suite.kind == "tier" and suite.name != "process"]
-    if len(parallel) < 2:
-        return [runner.run(suite) for suite in chosen]
-    longest_first = sorted(parallel, key=lambda suite: -suite.cpu_budget_s)
-    longest, *others = (replace(suite, workers=1) for suite in longest_first)
-    # On Linux, `nice` applies to the calling thread and to the processes that it starts.
-    with ThreadPoolExecutor(PARALLEL_TIERS - 1, initializer=os.nice, initargs=(3,)) as pool:
-        running = pool.map(runner.run, others)
-        results = [runner.run(longest), *running]
-    return results + [runner.run(suite) for suite in chosen if suite not in parallel]
+    """Run the tiers of each stage side by side, and then each other suite alone."""
+    results: list[Result] = []
+    for stage in sorted({suite.stage for suite in chosen if suite.stage}):
+        with ThreadPoolExecutor(len(chosen)) as pool:
+            results += pool.map(runner.run, [suite for suite in chosen if suite.stage == stage])
+    return results + [runner.run(suite) for suite in chosen if not suite.stage]
 
 
 def run_for_ci(
@@ -110,7 +95,7 @@ def run_for_ci(
         seconds_left=lambda: deadline - time.monotonic(),
     )
     results += (runner.run(shard, deadline=deadline) for shard in chosen)
-    ran = {result.name for result in results if not result.is_cut_short}
+    ran = {result.suite.name for result in results if not result.is_cut_short}
     skipped = ", ".join(shard.name for shard in shards if shard.name not in ran)
     print(f"\nShards that were skipped or cut short for lack of time: {skipped or 'none'}.")
     return results
@@ -121,13 +106,19 @@ def summarize(results: Sequence[Result], flaky_before: Sequence[str] = ()) -> in
     print("\n=== Summary")
     for result in results:
         verdict = "FAILED" if result.failures else "cut" if result.is_cut_short else "ok"
-        cpu_s = sum(result.cpu_s.values())
-        print(f"{result.name:24}{verdict:7}{result.passed:6} tests{result.wall_s:6.0f} s{cpu_s:6.0f} CPU s")
+        print(
+            f"{result.suite.name:24}{verdict:7}{result.passed:6} tests{result.wall_s:6.0f} s{result.cpu_s:6.0f} CPU s"
+        )
     skipped = sum((result.skipped for result in results), Counter[str]())
     flaky = [*flaky_before, *(test for result in results for test in result.flaky)]
     failures = [failure for result in results for failure in result.failures]
     if len(flaky) > FLAKY_MAX:
         failures.append(f"{len(flaky)} tests were flaky, and at most {FLAKY_MAX} are allowed.")
+    if (cpu_s := sum(result.cpu_s for result in results if result.suite.kind == "tier")) > TIERS_CPU_S_MAX:
+        failures.append(
+            f"The tiers used {cpu_s:.0f} CPU seconds, and at most {TIERS_CPU_S_MAX} are allowed. "
+            "Make the slowest tests cheaper, or mark them as slow."
+        )
     _print_list("Skipped tests:", (f"{count} x {reason}" for reason, count in skipped.most_common()))
     _print_list(f"Flaky tests, which failed and then passed (the logs are in {RESULTS}):", flaky)
     _print_list(f"Failures (the logs are in {RESULTS}):", failures)

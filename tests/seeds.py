@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import random
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import pytest
 
@@ -32,6 +32,13 @@ def some[T](cases: Sequence[T], count: int) -> list[T]:
 def examples(count: int) -> int:
     """Return the number of examples for an expensive property test: `count` in a shard, and a quarter elsewhere."""
     return count if os.environ.get("THAIYYAL_SOAK") else count // 4
+
+
+def with_smoke(seeds: Iterable[int], count: int = 1) -> list[object]:
+    """Return the seeds as test parameters, of which the first `count` have the `smoke` marker."""
+    return [
+        pytest.param(seed, marks=pytest.mark.smoke if at < count else ()) for at, seed in enumerate(seeds)
+    ]
 
 
 def in_rounds(count: int) -> pytest.MarkDecorator:

@@ -29,6 +29,8 @@ from tests.conformance.exceptions import check
 from tests.conformance.local import LocalRunner, run_in_segments
 from tests.support.rigs.replay_checks import RecordedStateReader, StateRecorder
 
+pytestmark = pytest.mark.shard("long-unit")
+
 
 class _RecordingEngine(InProcessEngine):
     def __init__(self, *arguments) -> None:

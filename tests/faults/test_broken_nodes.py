@@ -8,6 +8,8 @@ import pytest
 
 from tests.faults.lab_run import run
 
+pytestmark = pytest.mark.shard("fault-checkers")
+
 SMALL = "--regions 1,1,1 --delays 80,150,200"
 
 BROKEN = {  # bug -> (options of a run that exposes it, the checker that must report it)

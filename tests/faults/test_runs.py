@@ -13,6 +13,8 @@ from tests.faults.lab_run import NOT_POSSIBLE, run
 from tests.seeds import fresh_seed
 from tests.support.nodes.node_process import ROOT
 
+pytestmark = pytest.mark.also_in("endurance-faults")
+
 ENDURANCE = os.environ.get("THAIYYAL_ENDURANCE") == "1"
 endurance_only = pytest.mark.skipif(not ENDURANCE, reason="`make soak SHARD=endurance-faults` runs it")
 MIX = (

@@ -19,6 +19,8 @@ from tests.seeds import some
 from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.node_process import ROOT, NodeProcess
 
+pytestmark = pytest.mark.shard("packaging")
+
 EXAMPLE_FEATURE = Path(__file__).parent / "example_feature"
 PACKAGES = ("cli", "node", "raft", "gossip", "thaiyyal", "examples")
 DEPENDENTS = {

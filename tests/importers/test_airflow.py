@@ -132,7 +132,7 @@ def test_the_tasks_run_that_airflow_runs(dag_id: str) -> None:
         assert result.results.get(f"{step}_end", end) == end, task.name
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="installs and runs Airflow: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 @pytest.mark.parametrize("question", ["read", "run"])
 @needs_examples
 def test_airflow_itself_gives_the_recorded_results(question: str) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -21,10 +20,9 @@ from tests.seeds import some
 from tests.support.servers.postgres import POSTGRES
 
 CASES, ANSWERS = data("cases"), data("answers")
-IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 with_n8n = pytest.mark.skipif(
-    not IS_SOAK or POSTGRES is None or not shutil.which("npm") or not NODE_JS.exists(),
-    reason="with THAIYYAL_SOAK=1, npm, and `tests/runner/install.sh nodejs-24 postgres`",
+    POSTGRES is None or not shutil.which("npm") or not NODE_JS.exists(),
+    reason="needs npm and `tests/runner/install.sh nodejs-24 postgres`",
 )
 
 
@@ -64,11 +62,13 @@ def test_each_node_setting_and_pin_of_a_file_is_in_its_report_once():
             assert set(each.steps) <= {step["id"] for step in imported.workflows[each.workflow]["nodes"]}
 
 
+@pytest.mark.slow
 @with_n8n
 def test_n8n_gives_the_recorded_results(started, server):
     assert as_json(run_all_in_n8n(started[0], server)) == as_json(ANSWERS)
 
 
+@pytest.mark.slow
 @with_n8n
 @pytest.mark.parametrize("variation", data("variations"))
 def test_operators_and_options_treat_odd_values_as_n8n_does(variation, started, server):
@@ -76,6 +76,7 @@ def test_operators_and_options_treat_odd_values_as_n8n_does(variation, started, 
     assert as_json(run_imported(server, text, cases)) == as_json(run_in_n8n(started[0], server, text, cases))
 
 
+@pytest.mark.slow
 @with_n8n
 @pytest.mark.parametrize("name", comparisons())
 def test_everyday_expressions_and_date_conditions_behave_as_in_n8n(name, started, server):
@@ -84,6 +85,7 @@ def test_everyday_expressions_and_date_conditions_behave_as_in_n8n(name, started
     assert as_json(run_imported(server, text, cases)) == as_json(run_in_n8n(started[0], server, text, cases))
 
 
+@pytest.mark.slow
 @with_n8n
 @pytest.mark.parametrize("name", ["chain", "openai"])
 def test_a_model_call_sends_and_returns_what_it_does_in_n8n(name, started, server):
@@ -101,6 +103,7 @@ def test_a_model_call_sends_and_returns_what_it_does_in_n8n(name, started, serve
     assert (run_with_model(workflow, server.url, items).output, sent()) == theirs
 
 
+@pytest.mark.slow
 @with_n8n
 def test_dates_have_the_values_that_luxon_gives():
     zones = ["UTC", "Europe/London", "America/Sao_Paulo", "Australia/Lord_Howe", "America/St_Johns"]
@@ -136,6 +139,7 @@ def test_dates_have_the_values_that_luxon_gives():
             )
 
 
+@pytest.mark.slow
 @with_n8n
 def test_queries_read_and_write_the_rows_that_they_do_in_n8n(started):
     import thaiyyal_postgres

@@ -6,6 +6,8 @@ import pytest
 
 from tests.importers.page import PAGE, page
 
+pytestmark = pytest.mark.also_in("importers")
+
 
 def test_the_page_is_up_to_date():
     try:

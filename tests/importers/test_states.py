@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import functools
 import json
-import os
 import random
 import re
 import threading
@@ -100,7 +99,7 @@ def test_a_state_machine_gives_what_moto_gives(case: Case) -> None:
             assert answer["waited_s"] * is_in_turn - 2 <= ran.waited_s <= answer["waited_s"] + 2, given
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="installs and runs moto: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 def test_moto_itself_gives_what_is_recorded() -> None:
     for name, now in states_cases.run_in_moto(cases()).items():
         assert list(map(comparable, now["answers"])) == list(map(comparable, recorded()[name]["answers"])), (

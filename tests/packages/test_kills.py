@@ -30,7 +30,12 @@ from thaiyyal import Client, SyncClient
 ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 MESSAGES, ROUNDS = (20_000, 10) if ENDURANCE else (900, 1)
 FIRST = 2**60  # float64 cannot distinguish consecutive numbers from here on
-pytestmark = pytest.mark.timeout(1800 if ENDURANCE else 400)
+pytestmark = [
+    pytest.mark.shard("triggers"),
+    pytest.mark.also_in("endurance-triggers"),
+    pytest.mark.needs("kafka", "rabbitmq"),
+    pytest.mark.timeout(1800 if ENDURANCE else 400),
+]
 
 
 class Source(NamedTuple):

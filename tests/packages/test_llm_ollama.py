@@ -11,6 +11,8 @@ from tests.packages.servers.scripted import scripted
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_llm import Llm, chat, embed, extract
 
+pytestmark = pytest.mark.needs("ollama")
+
 CHAT = "/v1/chat/completions"
 REPLY = {"choices": [{"message": {"content": "a"}}]}
 GREETING = {"/": (200, "Ollama is running")}

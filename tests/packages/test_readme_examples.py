@@ -32,7 +32,7 @@ from thaiyyal import ExecutionFailed, File
 from thaiyyal_kit.files import file_bytes_max
 
 pytestmark = [
-    pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1"),
+    pytest.mark.slow,
     pytest.mark.timeout(600),
 ]
 

@@ -18,7 +18,7 @@ from tests.support.servers.postgres import POSTGRES
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
-pytestmark = needs_sandbox
+pytestmark = [pytest.mark.shard("triggers"), pytest.mark.needs("kafka"), needs_sandbox]
 
 
 @contextmanager

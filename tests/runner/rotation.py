@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
-from tests.runner.suites import Suite, matches
+from tests.runner.suites import Suite
 
 RECENT_S: Final = 4 * 3600
 INSTALL_S: Final = 15
@@ -59,7 +60,9 @@ def commit_count(root: Path) -> int:
 
 
 def _is_affected(shard: Suite, changed: Sequence[str]) -> bool:
-    return any(file in shard.selection or matches(file, shard.watches) for file in changed)
+    return any(fnmatchcase(file, pattern) for file in changed for pattern in shard.watches) or not set(
+        changed
+    ).isdisjoint(shard.files)
 
 
 def _git(root: Path, *arguments: str) -> list[str]:

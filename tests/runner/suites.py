@@ -1,4 +1,7 @@
-"""Reads `tests/suites.toml`, and assigns each test file to its tier or shard."""
+"""Reads `tests/suites.toml`, and assigns the test files to the suites by their folders and markers.
+
+The markers are read from the text of the files, because importing all tests would take a minute for each suite.
+"""
 
 from __future__ import annotations
 
@@ -6,16 +9,12 @@ import re
 import tomllib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
-from tests.runner import budget
-
 ROOT: Final = Path(__file__).resolve().parents[2]
-TRACED_CPU_S_MAX: Final = 1
-"""Coverage leaves out files that cost more than this, so that it fits into one shard. Its figures are lower bounds."""
-_SOAK_SWITCH: Final = re.compile(r"SOAK\b|mark\.slow\b|seeds import .*\b(some|examples)\b|seeds\.some\(")
+_SMOKE: Final = re.compile(r"mark\.smoke\b|with_smoke\(")
+_SOAK: Final = re.compile(r"SOAK\b|mark\.(slow|needs)\b|seeds import .*\b(some|examples)\b|seeds\.some\(")
 
 
 @dataclass(frozen=True)
@@ -25,79 +24,90 @@ class Suite:
     name: str
     kind: str
     about: str
-    files: Sequence[str] = ()
-    extends: Sequence[str] = ()
+    folders: Sequence[str] = ()
+    smoke: bool = False
     repeats: Sequence[str] = ()
     commands: Sequence[str] = ()
+    options: Sequence[str] = ()
     environment: Mapping[str, str] = field(default_factory=dict)
     needs: Sequence[str] = ()
     watches: Sequence[str] = ()
     workers: int = 2
     distribution: str = "loadfile"
-    coverage_of: Sequence[str] = ()
-    cpu_budget_s: float = 0
     seconds: float = 0
+    stage: int = 0
+    nice: int = 0
     parts: int = 1
     part: int = 1
-    selection: Sequence[str] = ()
-    """The files and test ids that the patterns above select, as arguments for pytest."""
+    files: Sequence[str] = ()
+    """The test files that `load` has assigned to the suite, relative to the checkout."""
+
+
+@dataclass(frozen=True)
+class _TestFile:
+    path: str
+    text: str
+
+    def marked(self, marker: str) -> list[str]:
+        """Return the arguments of all uses of a marker."""
+        return re.findall(r'"(.+?)"', "".join(re.findall(rf"pytest\.mark\.{marker}\(([^)]*)\)", self.text)))
+
+    def depth_in(self, folders: Iterable[str]) -> int:
+        """Return the depth of the deepest of these folders that contains the file, or 0 if none does."""
+        return max(
+            (each.count("/") + 1 for each in folders if self.path.startswith(f"tests/{each}/")), default=0
+        )
 
 
 def load(root: Path = ROOT) -> dict[str, Suite]:
-    """Return all suites by name. A file goes to the first shard that names it, or else to the first such tier."""
+    """Return all suites by name, with their files."""
     declared = [
         Suite(name, kind, **fields)
         for kind, table in tomllib.loads((root / "tests/suites.toml").read_text()).items()
         for name, fields in table.items()
     ]
-    selected = {suite.name: [f"tests/{test}" for test in suite.repeats] for suite in declared}
-    if len(selected) < len(declared):
+    files: dict[str, list[_TestFile]] = {suite.name: [] for suite in declared}
+    if len(files) < len(declared):
         raise ValueError("Two suites in tests/suites.toml have the same name. Rename one of them.")
-    shards_first = sorted(declared, key=lambda suite: suite.kind == "tier")
-    with_slow_tests = [suite for suite in declared if suite.kind == "shard" and not suite.coverage_of]
-    for file in all_test_files(root):
-        path = file.removeprefix("tests/")
-        owner = next((suite for suite in shards_first if matches(path, suite.files)), None)
-        if owner is None:
-            raise ValueError(f"No suite runs {file}. Add it to `files` of a suite in tests/suites.toml.")
-        selected[owner.name].append(file)
-        is_repeated = any(path in suite.repeats for suite in with_slow_tests)
-        if owner.kind == "tier" and not is_repeated and _SOAK_SWITCH.search((root / file).read_text()):
-            shard = next((suite for suite in declared if matches(path, suite.extends)), None)
-            if shard is None:
-                raise ValueError(
-                    f"No shard runs the slow tests of {file}. Add it to `extends` in tests/suites.toml."
-                )
-            selected[shard.name].append(file)
-    for suite in declared:
-        for tier in suite.coverage_of:
-            cpu_s = budget.recorded().get(tier, {})
-            selected[suite.name] += [
-                file for file in selected[tier] if cpu_s.get(file, 0) <= TRACED_CPU_S_MAX
-            ]
-    parts = (
-        replace(
-            suite,
-            name=f"{suite.name}-{part}" if suite.parts > 1 else suite.name,
-            part=part,
-            selection=in_folder_order(selected[suite.name]),
+    # In this order, pytest collects each folder once.
+    for path in sorted(root.glob("tests/**/test_*.py"), key=lambda path: (path.parent, path.name)):
+        file = _TestFile(str(path.relative_to(root)), path.read_text())
+        for name in _suites_of(file, declared):
+            if name not in files:
+                raise ValueError(f"{file.path} names the shard {name}, which is not in tests/suites.toml.")
+            files[name].append(file)
+    return {part.name: part for suite in declared for part in _parts(suite, files[suite.name])}
+
+
+def _suites_of(file: _TestFile, declared: Sequence[Suite]) -> set[str]:
+    """Return the names of the suites that run tests of the file."""
+    shards = [suite for suite in declared if suite.kind == "shard"]
+    around = [suite for suite in declared if file.depth_in(suite.folders)]
+    names = {*file.marked("shard"), *file.marked("also_in")}
+    tiers = {suite.name for suite in around if suite.kind == "tier" and not suite.smoke}
+    if file.marked("shard"):
+        tiers = set()
+    elif not tiers or (_SOAK.search(file.text) and names.isdisjoint(shard.name for shard in shards)):
+        candidates = [suite for suite in around if suite.kind == "shard"]
+        if not candidates:
+            raise ValueError(
+                f"No shard runs {file.path}. Give it a `shard` marker, or move it to another folder."
+            )
+        names.add(max(candidates, key=lambda shard: file.depth_in(shard.folders)).name)
+    if not tiers and _SMOKE.search(file.text):
+        names |= {suite.name for suite in around if suite.smoke}
+    return names | tiers | {shard.name for shard in shards if file.depth_in(shard.repeats)}
+
+
+def _parts(suite: Suite, files: Sequence[_TestFile]) -> list[Suite]:
+    """Return the suite with its files, divided into its parts. Its first folder runs first."""
+    ordered = sorted(files, key=lambda file: [not file.depth_in([folder]) for folder in suite.folders])
+    needs = set(suite.needs)
+    if suite.kind in ("shard", "endurance"):
+        needs.update(
+            name for file in files if not file.depth_in(suite.repeats) for name in file.marked("needs")
         )
-        for suite in declared
-        for part in range(1, suite.parts + 1)
-    )
-    return {suite.name: suite for suite in parts}
-
-
-def all_test_files(root: Path = ROOT) -> list[str]:
-    """Return the path of every test file, relative to the checkout."""
-    return sorted(str(path.relative_to(root)) for path in root.glob("tests/**/test_*.py"))
-
-
-def in_folder_order(tests: Iterable[str]) -> list[str]:
-    """Sort test ids by folder and file, so that pytest collects each folder once."""
-    return sorted(tests, key=lambda test: test.partition("::")[0].rpartition("/"))
-
-
-def matches(path: str, patterns: Iterable[str]) -> bool:
-    """Return whether the path matches one of the shell patterns, in which `*` also matches `/`."""
-    return any(fnmatchcase(path, pattern) for pattern in patterns)
+    suite = replace(suite, files=[file.path for file in ordered], needs=sorted(needs))
+    if suite.parts == 1:
+        return [suite]
+    return [replace(suite, name=f"{suite.name}-{part}", part=part) for part in range(1, suite.parts + 1)]

@@ -19,7 +19,7 @@ from tests.support.rigs.releases_rig import workflow_returning
 from tests.support.samples.planted_faults import running_services
 from tests.waiting import DEADLINE_S, eventually
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.also_in("old-sqlite"), pytest.mark.smoke, pytest.mark.timeout(300)]
 
 IS_SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
 LEVELS = list(versions())

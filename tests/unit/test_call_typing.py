@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 CALLS = ROOT / "tests/data/typing/calls.py"
 LINES = dict(enumerate(CALLS.read_text().splitlines(), 1))
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.also_in("code"), pytest.mark.slow]
 
 
 def reported_lines(folder: Path, settings: str) -> set[str]:

@@ -1,19 +1,27 @@
-"""Tests the test runner: the assignment of files, reruns, CPU budgets and the rotation of shards in CI."""
+"""Tests the test runner: the assignment of files, reruns, the limits of a run, and the rotation of shards in CI."""
 
 import os
 import re
 import subprocess
-import sys
-from collections import Counter
 
 import pytest
 
 from tests import seeds
-from tests.__main__ import summarize
-from tests.runner import budget, cpu_time, rotation, suites
+from tests.__main__ import TIERS_CPU_S_MAX, summarize
+from tests.runner import rotation, suites
 from tests.runner.execution import RESULTS, Result, Runner
 from tests.runner.suites import ROOT, Suite
 
+MARK = "pytest.mark."  # The runner would take complete markers in this file for the file's own.
+SAMPLE_SUITES = """
+tier.unit = {about = "", folders = ["unit"]}
+tier.process = {about = "", folders = ["process", "unit"], smoke = true}
+shard.long = {about = "", folders = ["unit", "process"]}
+shard.deep = {about = "", folders = ["process/deep"]}
+shard.other = {about = ""}
+shard.again = {about = "", repeats = ["unit/repeated"]}
+endurance.hours = {about = ""}
+"""
 SAMPLE_TESTS = """
 from pathlib import Path
 import pytest
@@ -22,7 +30,6 @@ from tests.seeds import fresh_seed
 def is_first(name, text=""):
     return not Path(name).exists() and Path(name).write_text(text) >= 0
 
-@pytest.mark.xdist_group("needs the xdist plugin in the rerun")
 def test_flaky(tmp_path):
     (tmp_path / "node.log").write_text("lease lost")
     assert not is_first("flaky")
@@ -51,9 +58,8 @@ def test_passes():
 def runner(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv(
-        "PYTEST_ADDOPTS", f"-p xdist --strict-markers -o markers=hypothesis --basetemp={tmp_path}/temporary"
-    )
+    monkeypatch.setenv("PYTEST_PLUGINS", "xdist.plugin,pytest_rerunfailures,pytest_split.plugin")
+    monkeypatch.setenv("PYTEST_ADDOPTS", f"--basetemp={tmp_path}/temporary")
     monkeypatch.delenv(seeds.VARIABLE, raising=False)
     return Runner(tmp_path)
 
@@ -63,19 +69,59 @@ def known():
     return suites.load()
 
 
-def test_a_failed_test_is_rerun_once_and_its_first_logs_are_saved(runner, tmp_path):
+def load(root, file, text, declared=SAMPLE_SUITES):
+    path = root / "tests" / file
+    path.parent.mkdir(parents=True)
+    path.write_text(text)
+    (root / "tests/suites.toml").write_text(declared)
+    return suites.load(root)
+
+
+@pytest.mark.parametrize(
+    ("folder", "markers", "expected"),
+    [
+        ("unit", [], {"unit"}),
+        ("unit", ["slow"], {"unit", "long"}),
+        ("unit", ['shard("other")'], {"other"}),
+        ("unit", ['shard("other")', "smoke"], {"other", "process"}),
+        ("unit", ["slow", 'also_in("other")'], {"unit", "other"}),
+        ("unit", ["slow", 'also_in("hours")'], {"unit", "long", "hours"}),
+        ("unit/repeated", [], {"unit", "again"}),
+        ("process", [], {"long"}),
+        ("process/deep/deeper", ["smoke"], {"deep", "process"}),
+    ],
+)
+def test_the_folder_and_the_markers_of_a_file_decide_its_suites(tmp_path, folder, markers, expected):
+    loaded = load(tmp_path, f"{folder}/test_a.py", "\n".join(MARK + marker for marker in markers))
+    assert {name for name, suite in loaded.items() if suite.files} == expected
+
+
+def test_only_the_shard_installs_the_programs_that_a_file_needs(tmp_path):
+    loaded = load(tmp_path, "unit/test_a.py", MARK + 'needs("kafka", "s3")')
+    assert (loaded["unit"].needs, loaded["long"].needs) == ([], ["kafka", "s3"])
+
+
+@pytest.mark.parametrize(
+    ("file", "text"), [("stray/test_a.py", ""), ("unit/test_a.py", MARK + 'shard("typo")')]
+)
+def test_a_file_that_no_suite_would_run_is_an_error(tmp_path, file, text):
+    with pytest.raises(ValueError, match=file):
+        load(tmp_path, file, text)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_a_failed_test_is_rerun_once_and_its_first_logs_are_saved(runner, tmp_path, workers):
     (tmp_path / "test_a.py").write_text(SAMPLE_TESTS)
-    suite = Suite("sample", "tier", "", selection=["test_a.py"], cpu_budget_s=0.001)
+    suite = Suite("sample", "tier", "", files=["test_a.py"], workers=workers)
     result = runner.run(suite)
-    *failed, overrun = result.failures
-    assert failed == [
+    assert result.failures == [
         "test_a.py::test_fails_and_is_then_skipped",
         "test_a.py::test_fails_with_its_first_seed",
         "test_a.py::test_property",
     ]
-    assert result.flaky == runner.flaky_before(suite) == ["test_a.py::test_flaky"]
+    assert result.flaky == runner.last_report(suite)["flaky"] == ["test_a.py::test_flaky"]
     assert (result.passed, result.skipped) == (2, {"no server": 1})
-    assert "test_a.py" in overrun
+    assert result.cpu_s > 0
     [saved] = (tmp_path / RESULTS / "sample").glob("test_flaky-*")
     assert "AssertionError" in (saved / "call.txt").read_text()
     assert [log.read_text() for log in saved.glob("*node.log")] == ["lease lost"]
@@ -87,26 +133,21 @@ def test_a_failed_test_is_rerun_once_and_its_first_logs_are_saved(runner, tmp_pa
 )
 def test_a_suite_fails_if_its_tests_cannot_run(runner, tmp_path, text):
     (tmp_path / "test_a.py").write_text(text)
-    assert runner.run(Suite("sample", "tier", "", selection=["test_a.py"], workers=1)).failures
+    assert runner.run(Suite("sample", "tier", "", files=["test_a.py"], workers=1)).failures
 
 
 def test_a_suite_is_cut_short_at_its_deadline(runner, tmp_path):
     (tmp_path / "test_a.py").write_text("def test_a(): assert False")
-    suite = Suite("sample", "shard", "", selection=["test_a.py"], commands=["python -c 1/0"], workers=1)
+    suite = Suite("sample", "shard", "", files=["test_a.py"], commands=["python -c 1/0"], workers=1)
     result = runner.run(suite, deadline=0)
     assert (result.is_cut_short, result.failures) == (True, [])
 
 
 def test_the_parts_of_a_shard_run_each_test_once(runner, tmp_path):
-    (tmp_path / "tests").mkdir()
-    (tmp_path / "tests/suites.toml").write_text(
-        'shard.long = {about = "", files = ["*"], parts = 2, workers = 1}'
-    )
-    (tmp_path / "tests/test_a.py").write_text(
-        "".join(f"def test_{name}(): print('{name}', file=open('ran', 'a'))\n" for name in "abc")
-    )
-    results = [runner.run(part) for part in suites.load(tmp_path).values()]
-    assert [(result.name, result.passed) for result in results] == [("long-1", 2), ("long-2", 1)]
+    text = "".join(f"def test_{name}(): print('{name}', file=open('ran', 'a'))\n" for name in "abc")
+    declared = 'shard.long = {about = "", folders = ["unit"], parts = 2, workers = 1}'
+    results = [runner.run(part) for part in load(tmp_path, "unit/test_a.py", text, declared).values()]
+    assert [(result.suite.name, result.passed) for result in results] == [("long-1", 2), ("long-2", 1)]
     assert (tmp_path / "ran").read_text().split() == ["a", "c", "b"]
 
 
@@ -117,40 +158,14 @@ def test_a_suite_fails_if_one_of_its_commands_fails(runner):
 
 @pytest.mark.parametrize(("before", "status"), [([], 0), (["d"], 1)])
 def test_more_than_three_flaky_tests_fail_the_run(before, status):
-    assert summarize([Result("one", flaky=["a", "b"]), Result("two", flaky=["c"])], before) == status
+    suite = Suite("sample", "tier", "")
+    assert summarize([Result(suite, flaky=["a", "b"]), Result(suite, flaky=["c"])], before) == status
 
 
-def test_the_cpu_time_of_a_child_counts_while_it_runs_and_after_it_has_ended():
-    busy = "import time\nwhile time.process_time() < 0.3: pass\nprint(flush=True); input()"
-    before_s = cpu_time.total_s()
-    with subprocess.Popen(
-        [sys.executable, "-c", busy], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    ) as child:
-        child.stdout.readline()
-        while_running_s = cpu_time.total_s()
-        child.communicate(b"\n")
-    assert min(while_running_s, cpu_time.total_s()) - before_s > 0.25
-
-
-def test_an_overrun_names_the_files_that_grew():
-    before, now = {"large.py": 50, "grown.py": 1}, {"large.py": 50, "new.py": 3, "grown.py": 7}
-    assert budget.overrun(now, budget_s=60, before=before) is None
-    assert re.findall(r"\w+\.py", budget.overrun(now, budget_s=59, before=before)) == ["grown.py", "new.py"]
-
-
-@pytest.mark.parametrize(
-    ("now", "total_s"),
-    [
-        pytest.param({"a": 20, "b": 4, "c": 6}, 15, id="a slower machine"),
-        pytest.param({"a": 60, "b": 4, "c": 6, "new": 8}, 39, id="growth on a slower machine"),
-        pytest.param({"a": 50, "b": 10, "c": 15}, 30, id="all files are five times as slow"),
-        pytest.param({"a": 5, "b": 1, "c": 1.5}, 7.5, id="a faster machine"),
-        pytest.param({"a": 20, "tiny": 1, "new": 2}, 23, id="too few samples"),
-    ],
-)
-def test_calibration_removes_the_effect_of_the_machine_but_not_the_growth_of_a_file(now, total_s):
-    before = {"a": 10, "b": 2, "c": 3, "tiny": 0.1}
-    assert sum(budget.calibrated(now, before=before).values()) == total_s
+@pytest.mark.parametrize(("kind", "status"), [("tier", 1), ("shard", 0)])
+def test_only_the_total_cpu_time_of_the_tiers_is_limited(kind, status):
+    result = Result(Suite("sample", kind, ""), cpu_s=0.6 * TIERS_CPU_S_MAX)
+    assert (summarize([result]), summarize([result, result])) == (0, status)
 
 
 def chosen(shards, *, seconds, commit_count=0, changed=()):
@@ -200,48 +215,17 @@ def test_changed_files_come_from_the_branch_or_from_recent_commits(tmp_path):
     assert rotation.changed_files(tmp_path) == ["tip"]
 
 
-@pytest.mark.parametrize(
-    ("file", "text"), [("test_stray.py", ""), ("test_fast.py", "@pytest.mark" + ".slow")]
-)
-def test_a_test_that_no_suite_would_run_is_an_error(tmp_path, file, text):
-    (tmp_path / "tests").mkdir()
-    (tmp_path / "tests/suites.toml").write_text('tier.unit = {about = "", files = ["test_fast.py"]}')
-    (tmp_path / "tests" / file).write_text(text)
-    with pytest.raises(ValueError, match=file):
-        suites.load(tmp_path)
-
-
-def test_no_file_is_in_two_shards(known):
-    shards = [suite for suite in known.values() if suite.kind == "shard" and not suite.coverage_of]
-    counts = Counter(file for shard in shards if shard.part == 1 for file in shard.selection)
-    assert [file for file, count in counts.items() if count > 1] == []
-
-
 def test_every_file_with_an_endurance_version_is_in_an_endurance_run(known):
-    run = {
-        test.partition("::")[0]
-        for suite in known.values()
-        if suite.kind == "endurance"
-        for test in suite.selection
-    }
-    assert {
-        file for file in suites.all_test_files() if "endurance".upper() in (ROOT / file).read_text()
-    } <= run
+    run = {file for suite in known.values() if suite.kind == "endurance" for file in suite.files}
+    files = {file for suite in known.values() for file in suite.files}
+    assert {file for file in files if "endurance".upper() in (ROOT / file).read_text()} <= run
 
 
-def test_the_suites_name_only_tests_sources_and_programs_that_exist(known):
-    recipes = " ".join(
-        re.findall(r"^  ([\w. |-]+)\) ", (ROOT / "tests/runner/install.sh").read_text(), re.M)
-    ).split()
+def test_the_suites_name_only_folders_sources_and_programs_that_exist(known):
+    installer = (ROOT / "tests/runner/install.sh").read_text()
+    recipes = " ".join(re.findall(r"^  ([\w. |-]+)\) ", installer, re.M)).split()
     for suite in known.values():
+        assert suite.files or suite.commands, suite.name
         assert set(suite.needs) <= set(recipes)
-        for pattern in (*suite.files, *suite.extends):
-            assert any(suites.matches(file, [f"tests/{pattern}"]) for file in suite.selection), (
-                suite.name,
-                pattern,
-            )
-        for pattern in suite.watches:
+        for pattern in (*suite.watches, *(f"tests/{folder}" for folder in (*suite.folders, *suite.repeats))):
             assert any(ROOT.glob(pattern)), (suite.name, pattern)
-        for file, _, test in (each.partition("::") for each in suite.repeats):
-            path = ROOT / "tests" / file
-            assert f"def {test.partition('[')[0]}(" in path.read_text() if test else path.exists(), file

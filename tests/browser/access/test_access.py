@@ -23,6 +23,7 @@ def people(browser: playwright.Browser, scene: Scene) -> Iterator[TenantUsers]:
         yield people
 
 
+@pytest.mark.smoke
 def test_a_token_is_shown_once_works_for_login_and_can_be_revoked(
     people: TenantUsers, stranger: playwright.Page
 ) -> None:

@@ -25,7 +25,7 @@ axe = pytest.importorskip(
 )
 Page = playwright.Page
 expect = playwright.expect
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("console-insights"), pytest.mark.timeout(300)]
 
 Visit = Callable[[str], Page]
 BY_STATUS = "select status, count(*) n from executions where workflow = 'order' group by all order by n desc"

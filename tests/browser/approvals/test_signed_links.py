@@ -9,7 +9,7 @@ from tests.waiting import eventually
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 expect = playwright.expect
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.smoke, pytest.mark.timeout(300)]
 
 EXPENSE = {
     "language": 2,

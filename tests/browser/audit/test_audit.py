@@ -180,6 +180,7 @@ def test_a_stream_shows_its_rejected_records_and_its_lag(
     expect(card).to_contain_text("Backlog0 records")
 
 
+@pytest.mark.smoke
 def test_an_exception_leads_to_its_record_and_the_download_is_signed(
     visit: Callable[..., Page], audited: Audited, tmp_path: Path
 ) -> None:

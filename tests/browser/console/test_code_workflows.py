@@ -14,6 +14,8 @@ from tests.browser.support.page_checks import check_page, fact
 from tests.support.code_packages import deploy
 from thaiyyal.client import SyncClient
 
+pytestmark = pytest.mark.shard("console-insights")
+
 axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
 
 OTHERS = """\

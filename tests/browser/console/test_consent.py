@@ -14,6 +14,8 @@ from tests.support.rigs.saga_rig import step, workflow
 from tests.support.servers.ledger import Behaviour, Ledger, ledger
 from thaiyyal.client import SyncClient
 
+pytestmark = pytest.mark.shard("console-insights")
+
 
 @pytest.fixture
 def bank() -> Iterator[Ledger]:

@@ -29,6 +29,7 @@ def status(page: Page, text: str) -> None:
     expect(page.locator("header.top .status")).to_have_text(text)
 
 
+@pytest.mark.smoke
 def test_a_user_logs_in_with_a_token_and_sees_only_what_it_permits(stranger: Page, scene: Scene) -> None:
     with scene.cluster.client() as client:
         token = client.access.create_token("a guest", role="viewer")
@@ -89,6 +90,7 @@ def test_a_login_link_needs_confirmation_and_logout_leaves_nothing(stranger: Pag
     assert stranger.evaluate("Object.keys({...localStorage, ...sessionStorage})") == ["thaiyyal.active"]
 
 
+@pytest.mark.smoke
 def test_a_workflow_is_started_from_its_form_and_turns_green(page: Page) -> None:
     page.goto("/")
     page.get_by_role("link", name="Workflows", exact=True).click()
@@ -103,6 +105,7 @@ def test_a_workflow_is_started_from_its_form_and_turns_green(page: Page) -> None
     expect(page.get_by_label("inputs", exact=True)).to_contain_text('"Ann"')
 
 
+@pytest.mark.smoke
 def test_a_step_that_failed_says_why_and_is_redriven_with_another_input(page: Page) -> None:
     page.goto("/#/workflows/checkout")
     page.get_by_role("button", name="Start…").click()
@@ -202,6 +205,7 @@ def test_form_input_survives_a_revoked_token(stranger: Page, scene: Scene) -> No
     status(stranger, "completed")
 
 
+@pytest.mark.smoke
 def test_a_workflow_is_built_validated_run_and_saved(page: Page) -> None:
     page.goto("/#/editor")
     canvas = page.locator(".react-flow__pane")
@@ -301,6 +305,7 @@ ASKS: dict[str, Any] = {
 }
 
 
+@pytest.mark.smoke
 @pytest.mark.skipif(NGINX is None, reason="no nginx: install nginx-light")
 def test_login_start_approve_and_cancel_work_behind_a_default_nginx(stranger: Page, scene: Scene) -> None:
     """The proxy sets only `proxy_pass`, so the nodes see a different `Host` than the browser sent."""
@@ -328,6 +333,7 @@ def test_login_start_approve_and_cancel_work_behind_a_default_nginx(stranger: Pa
     expect(stranger.get_by_text("Copied")).to_be_visible()  # plain HTTP, so no Clipboard API
 
 
+@pytest.mark.smoke
 def test_an_approval_shows_its_approvers_and_a_signal_shows_whether_it_was_consumed(
     stranger: Page, scene: Scene
 ) -> None:
@@ -388,6 +394,7 @@ def test_it_says_why_an_execution_is_stuck(page: Page, scene: Scene, code: str) 
     expect(page.get_by_label("Wait reasons")).to_have_text(re.compile(REASONS[code]))
 
 
+@pytest.mark.smoke
 def test_lists_update_live_and_work_by_keyboard(page: Page, scene: Scene) -> None:
     page.goto("/#/executions?tag=seen:live")
     expect(page.get_by_text("No executions match these filters")).to_be_visible()
@@ -496,6 +503,7 @@ def test_no_page_has_serious_accessibility_violations(page: Page, scene: Scene, 
     assert not found
 
 
+@pytest.mark.smoke
 def test_a_node_that_dies_goes_red_and_comes_back(page: Page, scene: Scene) -> None:
     """This test comes last, because the others need all nodes."""
     victim = scene.cluster.nodes["v2"]

@@ -112,6 +112,7 @@ def start(page: Page) -> None:
     expect(page.locator("header.top .status")).to_have_text("completed")
 
 
+@pytest.mark.smoke
 def test_files_are_chosen_in_the_start_form_and_arrive_with_name_and_type(page: Page, scene: Scene) -> None:
     picture, film = png(), os.urandom(9 * 2**20)  # too large to be inlined in a response
     with scene.cluster.client() as client:

@@ -23,7 +23,7 @@ from tests.browser.support.page_checks import rows
 from tests.packages.wheel_folders import offline_index
 from tests.support.servers.ledger import Behaviour, ledger
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("console-building"), pytest.mark.timeout(300)]
 
 
 @pytest.fixture

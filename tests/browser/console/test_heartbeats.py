@@ -9,6 +9,8 @@ from tests.browser.conftest import Scene
 from tests.browser.support.page_checks import check_page
 from tests.support.code_packages import deploy
 
+pytestmark = [pytest.mark.shard("console-insights"), pytest.mark.smoke]
+
 axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
 
 SOURCE = """\

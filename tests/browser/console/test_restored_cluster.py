@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.browser.conftest import WAIT_MS
 from tests.browser.support.login_link import log_in
 from tests.support.nodes.node_process import node, run_cli
+
+pytestmark = pytest.mark.shard("console-insights")
 
 
 def test_a_viewer_sees_the_banner_until_the_cluster_is_resumed(browser: Browser, tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ from tests.support.rigs.saga_rig import step, workflow
 from tests.support.servers.ledger import Behaviour, Ledger, ledger
 from thaiyyal.client import SyncClient
 
+pytestmark = pytest.mark.shard("console-insights")
+
 axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
 
 

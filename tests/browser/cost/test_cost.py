@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import csv
-import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -30,7 +29,7 @@ from tests.support.nodes.node_process import NodeProcess
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 Page = playwright.Page
 expect = playwright.expect
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("console-insights"), pytest.mark.timeout(300)]
 
 
 @contextmanager
@@ -184,7 +183,7 @@ def test_an_unschedulable_step_links_to_the_capacity_of_the_nodes(admin: Page, s
     expect(page.get_by_role("heading", name="Nodes of class standard")).to_be_visible()
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a hundred runners: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 def test_an_oversized_step_shows_a_recommended_setting_to_paste(admin: Page, served: NodeProcess) -> None:
     run_oversized_workflow(served)
     [step] = served.request("GET", "/v1/cost/sizes?workflow=thumbnail")["steps"]

@@ -17,6 +17,8 @@ from tests.support.rigs.classified_data import flow, step
 from tests.support.servers.ledger import Behaviour, Ledger, ledger
 from thaiyyal.client import SyncClient
 
+pytestmark = pytest.mark.shard("console-insights")
+
 axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
 
 CODE = """\

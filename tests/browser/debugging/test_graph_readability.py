@@ -11,6 +11,8 @@ from tests.browser.conftest import Scene
 from tests.support.rigs.classified_data import flow, step
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.shard("console-insights")
+
 NAME_PIXELS_MIN = 11
 NAMES = [
     "load_order",

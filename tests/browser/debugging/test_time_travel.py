@@ -21,6 +21,8 @@ from tests.support.rigs.classified_data import flow, node_options, step
 from tests.support.servers.ledger import Ledger, ledger
 from thaiyyal.client import SyncClient
 
+pytestmark = pytest.mark.shard("console-insights")
+
 axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
 
 WIDE = {"width": 1400, "height": 900}

@@ -65,6 +65,7 @@ def is_accessible(page: Page, part: str) -> None:
     assert [each["id"] for each in axe.Axe().run(page, context=part).response["violations"]] == []
 
 
+@pytest.mark.smoke
 def test_a_draft_survives_a_reload_the_back_button_the_sidebar_and_a_crash(editor: Page, author: str) -> None:
     editor.route("**/v1/drafts/*", lambda route: route.abort())  # only the browser stores the draft
     add(editor, "log")

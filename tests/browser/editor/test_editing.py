@@ -42,6 +42,7 @@ def saved(page: Page) -> dict[str, Any]:
     return dict(workflow)
 
 
+@pytest.mark.smoke
 def test_renaming_a_step_updates_all_references_and_can_be_undone(editor: Page, studio: Scene) -> None:
     page = editor
     with studio.cluster.client() as client:

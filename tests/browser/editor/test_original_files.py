@@ -28,7 +28,11 @@ expect = playwright.expect
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 PARTS = 25
 MISSING = missing_reason("examples")
-pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
+pytestmark = [
+    pytest.mark.shard("editor-files"),
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
+]
 
 NEW = "renderer"
 """The type of the added step, which passes its input through."""

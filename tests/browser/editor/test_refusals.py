@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from tests.browser.support.editor_actions import choose, open_workflow, panel, press, step_on
 from tests.support.rigs.saga_rig import step, workflow
+
+pytestmark = pytest.mark.shard("console")
 
 LOGS = [step(id, "log", message=id) for id in ("pay", "audit")]
 

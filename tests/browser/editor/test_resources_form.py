@@ -11,7 +11,7 @@ from tests.browser.editor.test_fields import assert_accessible, choose, field, o
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 Page = playwright.Page
 expect = playwright.expect
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("console"), pytest.mark.timeout(300)]
 
 
 def test_resources_are_shown_changed_and_checked(editor: Page) -> None:

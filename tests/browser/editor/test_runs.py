@@ -81,6 +81,7 @@ def test_a_test_run_uses_pinned_values_and_writes_only_after_confirmation(editor
     assert json.loads(saved.value.path().read_text())["_samples"] == {"results": {"order": {"amount": 77}}}
 
 
+@pytest.mark.smoke
 def test_a_rerun_from_a_failed_step_does_not_repeat_the_earlier_payment(editor: Page, bank: Ledger) -> None:
     open_workflow(editor, refund(bank, receipt="input.reciept"))
     run_with_price(editor, "21")

@@ -135,6 +135,7 @@ def test_escalation_targets_are_set_in_a_form_and_receive_the_approval(editor: P
     expect(editor.get_by_text(re.compile("Escalated to ann.*leads"))).to_be_visible()
 
 
+@pytest.mark.smoke
 def test_a_node_without_options_begins_with_examples_that_run_by_one_click(
     browser: Browser, tmp_path: Path
 ) -> None:

@@ -147,6 +147,7 @@ def test_the_editor_knows_the_schema_and_does_not_trap_the_keyboard(page: playwr
     expect(document(page)).to_contain_text(f"changesCursor {SECRET}")
 
 
+@pytest.mark.smoke
 def test_every_example_runs(page: playwright.Page) -> None:
     page.goto("/#/api")
     expect(document(page)).to_be_visible()

@@ -29,7 +29,7 @@ axe = pytest.importorskip(
 )
 Page = playwright.Page
 expect = playwright.expect
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("console-insights"), pytest.mark.timeout(300)]
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 Hands = Keys if SOAK else Mouse
@@ -201,7 +201,7 @@ def test_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_trie
     expect(page.get_by_role("region", name="Current test")).to_have_count(0)
 
 
-@pytest.mark.skipif(not SOAK, reason="a release to its end: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 def test_a_successful_experiment_shows_its_measured_effect(visit: Visit, planted: SeededNode) -> None:
     page, client = visit("workflows/letter?tab=suggestions"), planted.client
     mouse = Mouse(page)

@@ -167,6 +167,7 @@ def test_show_also_unmasks_lists_the_waiting_banner_and_change_requests(page, ad
     expect(page.get_by_role("region", name="body")).to_contain_text(IBAN)
 
 
+@pytest.mark.smoke
 def test_a_data_subject_is_found_exported_put_under_legal_hold_and_erased(page, admin):
     bob = "xyzzy-bob@example.org"
     ended = admin.run("refund", {"email": bob, "iban": IBAN, "note": f"call {bob}"})

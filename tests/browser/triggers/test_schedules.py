@@ -73,6 +73,7 @@ def test_a_skipped_day_says_why_and_a_backfill_runs_the_days_before(page: Page, 
     expect(page.get_by_text("2 of 2 runs")).to_be_visible()
 
 
+@pytest.mark.smoke
 def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
     stranger: Page, scene: Scene, client: SyncClient
 ) -> None:

@@ -19,7 +19,7 @@ from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 from thaiyyal.errors import ApiError
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.shard("editor"), pytest.mark.timeout(180)]
 
 _TENANTS = itertools.count(1)
 FAILING = {
@@ -98,6 +98,7 @@ def test_a_release_of_a_failing_version_is_shown_to_roll_back(people: TenantUser
     expect(page.get_by_text("which was rolled back. Version 1 is still live")).to_be_visible()
 
 
+@pytest.mark.smoke
 def test_a_release_is_paused_resumed_and_rolled_back_once_by_authorized_users(people: TenantUsers) -> None:
     for amount in 1, 2, 3:
         register(people, numbers(a=amount), hold=amount == 3)

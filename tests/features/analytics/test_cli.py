@@ -25,7 +25,7 @@ from tests.unit.cli.conftest import Result
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, Start
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = [pytest.mark.shard("analytics"), pytest.mark.timeout(120)]
 
 SIDE = 48
 BY_STATUS = "select status, count(*) n from executions where workflow = 'order' group by all order by 1"

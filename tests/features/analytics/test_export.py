@@ -14,6 +14,8 @@ from node.features.analytics.schema import TABLES
 from tests.features.analytics.exchange_rig import DAY_US, NASTY, START_US, imported, shop
 from tests.features.analytics.rig import tables_with
 
+pytestmark = [pytest.mark.also_in("analytics"), pytest.mark.needs("pm4py")]
+
 XES = "{http://www.xes-standard.org/}"
 
 

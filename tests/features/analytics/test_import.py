@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import os
 import re
 import socket
 from types import SimpleNamespace
@@ -24,6 +23,8 @@ from tests.support.nodes.node_process import run_cli
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import SyncClient
+
+pytestmark = pytest.mark.shard("analytics")
 
 LOG = REPAIRS.read_bytes()
 OTHER = LOG.replace(b'"receive"', b'"take in"')
@@ -190,7 +191,7 @@ def test_logs_are_limited_by_count_and_size_per_tenant_and_by_total_disk_space(m
             keep(*too_much)
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="four nodes: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 def test_every_voter_has_the_logs_even_if_it_is_new_was_down_or_has_a_corrupt_file(tmp_path):
     def has(node, wanted):
         select = "SELECT workflow, count(*) FROM steps GROUP BY 1 ORDER BY 1"

@@ -20,7 +20,8 @@ from tests.waiting import eventually
 from thaiyyal import SyncClient
 from thaiyyal.errors import ApiError
 
-IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+pytestmark = pytest.mark.shard("analytics")
+
 ENDLESS = "SELECT count(*) FROM range(1000000000000) WHERE hash(range) = 1"
 COUNT = "SELECT count(*) FROM executions WHERE workflow = '{}'"
 
@@ -107,7 +108,7 @@ def metrics(node):
         return answer.read().decode()
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="30 s of a query: `make soak` runs it")
+@pytest.mark.slow
 def test_a_tenant_has_two_queries_at_a_time_and_each_has_thirty_seconds(node):
     with ThreadPoolExecutor() as threads:
         answers = list(threads.map(lambda _: run_sql(node, ENDLESS), range(limits.queries_of_tenant_max + 1)))
@@ -170,7 +171,7 @@ def test_a_stalled_ingester_survives_one_retention_period_and_reports_a_gap_afte
         assert (answer["gaps"][0]["why"], answer["gaps"][0]["since"]) == ("not_taken", lost.finished_at)
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="`make soak` runs it")
+@pytest.mark.slow
 def test_on_a_full_disk_queries_say_so_and_afterwards_nothing_is_missing():
     with small_disk.mounted("256m") as disk:
         node = NodeProcess(disk / "data", "--slots", "1")

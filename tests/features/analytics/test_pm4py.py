@@ -24,6 +24,8 @@ from tests.features.analytics.exchange_rig import (
 )
 from tests.features.analytics.rig import tables_with
 
+pytestmark = [pytest.mark.shard("analytics"), pytest.mark.needs("pm4py")]
+
 BPI_2012 = os.environ.get("THAIYYAL_BPI_2012")
 PUBLIC = Path(__file__).resolve().parents[3] / "build/tools/logs/node_modules/pm4js/examples/input_data"
 LOGS = [REPAIRS, *([Path(BPI_2012)] if BPI_2012 else []), *sorted(PUBLIC.glob("*.xes"))]

@@ -17,7 +17,7 @@ from tests.support.nodes.node_process import node
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = [pytest.mark.shard("analytics"), pytest.mark.timeout(120)]
 
 SLOS, QUERIES, DASHBOARDS = (f"/v1/analytics/{what}" for what in ("goals", "queries", "dashboards"))
 

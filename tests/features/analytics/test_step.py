@@ -1,7 +1,6 @@
 """Tests the `analytics` step, and facts that read encrypted values, on a real node."""
 
 import json
-import os
 import re
 import sqlite3
 from contextlib import closing
@@ -36,7 +35,8 @@ from tests.support.rigs.language_v2_rig import output, v2
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
-IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+pytestmark = pytest.mark.shard("analytics")
+
 EMAIL = "xyzzy48211@example.org"
 COUNT = "SELECT count(*) AS n FROM executions WHERE workflow = $name"
 
@@ -155,7 +155,7 @@ def test_facts_of_classified_values_are_withheld_even_after_reencryption(served)
     assert facts_in_history(served, id) == EvaluatedFacts({"n": "1"}, {"n": 1}, ("card", "who", "hello"))
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="another node")
+@pytest.mark.slow
 def test_with_payload_encryption_there_are_no_facts_but_the_step_works(tmp_path):
     with node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as encrypting_node:
         workflow = query_workflow(sql="SELECT $a AS a", params={"a": "{{ inputs.a }}"})
@@ -195,7 +195,7 @@ def test_policies_that_hide_a_workflow_deny_the_step_to_its_author_and_its_start
     admin("POST", "/v1/workflows", report | {"workflow": query_workflow(sql="SELECT 2")})
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="a cluster")
+@pytest.mark.slow
 def test_a_step_on_a_node_without_a_history_is_answered_by_a_voter(tmp_path):
     with running_cluster(tmp_path, voters=3) as cluster:
         worker = cluster.add("w0", options=("--labels", "at=worker"))

@@ -21,6 +21,8 @@ from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.analytics.files import AnalyticsFiles
 from thaiyyal.client import Client, SyncClient
 
+pytestmark = pytest.mark.shard("analytics")
+
 SLOW = {"language": 2, "nodes": [{"id": "nap", "type": "delay", "data": {"duration": "20ms"}}]}
 QUERIES = [  # `others.py` has the polars equivalents.
     "SELECT count(*), count(DISTINCT id), sum(number) FROM executions",

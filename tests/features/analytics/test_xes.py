@@ -14,6 +14,8 @@ from node.features.analytics.schema import RowBatch
 from tests.features.analytics.exchange_rig import REPAIRS, imported
 from tests.transcripts import transcribed
 
+pytestmark = [pytest.mark.also_in("analytics"), pytest.mark.needs("pm4py")]
+
 TEXT = REPAIRS.read_text()
 RETURN = "prüfen & return"
 

@@ -9,6 +9,8 @@ from tests.waiting import eventually
 from thaiyyal import ApiError
 from thaiyyal.client import SyncClient
 
+pytestmark = pytest.mark.shard("code-debugging")
+
 SHOP = """\
 import asyncio
 from thaiyyal import step_type, workflow

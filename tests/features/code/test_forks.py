@@ -11,6 +11,8 @@ from tests.support.rigs.classification_rig import options
 from tests.waiting import eventually
 from thaiyyal import ApiError, ExecutionFailed
 
+pytestmark = pytest.mark.shard("code-debugging")
+
 SHOP = """\
 import asyncio, os
 from thaiyyal import CallFailed, StepFailed, step_type, workflow

@@ -18,7 +18,7 @@ from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 from thaiyyal import ApiError, ExecutionFailed
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.shard("code-features"), pytest.mark.timeout(240)]
 
 SHOP = """
     import asyncio, time

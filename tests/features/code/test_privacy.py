@@ -12,7 +12,7 @@ from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classification_rig import options, person
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.shard("code-features"), pytest.mark.timeout(240)]
 
 SHOP = """
     import asyncio, gc, itertools, logging, sys

@@ -13,6 +13,8 @@ from tests.support.rigs.dap_rig import editor
 from tests.unit.debugging.dap.test_dap_replay import entered
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.shard("code-debugging")
+
 SHOP = """\
 import asyncio
 from thaiyyal import CallFailed, StepFailed, step_type, workflow

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import subprocess
 import sys
@@ -227,7 +226,7 @@ async def test_an_approver_sees_what_a_change_replaces(tmp_path):
         assert (budget["amount"], budget["warn"]) == ("2", 0.5)
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="three nodes: `make soak` runs it")
+@pytest.mark.slow
 def test_a_budget_blocks_and_releases_executions_across_a_leader_change(tmp_path):
     with running_cluster(tmp_path, options=("--slots", "1", *LOAD)) as cluster:
         first = cluster.leader()

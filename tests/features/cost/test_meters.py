@@ -20,6 +20,8 @@ from tests.transcripts import Transcribed, transcribed
 from thaiyyal import StepFailed
 from thaiyyal.testing import Context
 
+pytestmark = pytest.mark.also_in("workers")
+
 
 def test_amounts_are_summed_by_name() -> None:
     ctx = Context()

@@ -20,6 +20,8 @@ from tests.support.nodes.node_process import NodeProcess, node
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
 
+pytestmark = pytest.mark.shard("graphql")
+
 FAILS = {
     "language": 2,
     "nodes": [
@@ -65,6 +67,7 @@ def has(id: str, status: str = "COMPLETED"):
 # ---- HTTP -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 async def test_the_process_is_started_by_the_first_request_and_has_no_credentials(
     me: RawGraphQLClient,
 ) -> None:

@@ -22,6 +22,8 @@ from tests.features.optimizer.simulation.rig import slot_columns
 from tests.support.rigs.approvals_rig import approvals_node, token
 from tests.transcripts import note_command, transcribed
 
+pytestmark = pytest.mark.shard("optimizer")
+
 QUICK = ("--steps", "30%,60%", "--every", "1m", "--min", "10")
 
 

@@ -30,6 +30,8 @@ from tests.support.rigs.language_v2_rig import v2
 from tests.unit.coordinator.plans import done
 from tests.unit.coordinator.storage.test_history_copy import PLAN
 
+pytestmark = pytest.mark.shard("optimizer")
+
 
 def digest(asking, *, inherited=1.0, secret="one", id="x", **inputs):
     plan = compile_plan(load(flow(formula("before", "1"), asking), registry={**V1_STEP_TYPES, **TYPES}))
@@ -151,7 +153,7 @@ async def test_a_part_copied_from_another_voter_does_not_restore_a_removed_hash(
         assert second.sql("SELECT DISTINCT input_hash FROM steps") == [(None,)]
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="one more node")
+@pytest.mark.slow
 def test_a_tenant_with_encrypted_values_has_no_hashes(tmp_path):
     (tmp_path / "key").write_text(new_key_text(os.urandom(32)))
     options = (

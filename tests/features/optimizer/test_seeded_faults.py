@@ -18,7 +18,7 @@ from thaiyyal.models import WaitTimeout
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 
-pytestmark = pytest.mark.timeout(1200 if IS_SOAK else 200)
+pytestmark = [pytest.mark.shard("optimizer-rules"), pytest.mark.timeout(1200 if IS_SOAK else 200)]
 
 
 @pytest.fixture(scope="module")
@@ -94,7 +94,7 @@ def test_a_seeded_fault_is_listed_with_its_diff_predicted_range_and_evidence_que
     assert json.loads(typed("analytics", "sql", pasted, "--json"))["rows"] == evidence["rows"]
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="some thousand executions")
+@pytest.mark.slow
 def test_twelve_sound_workflows_get_at_most_one_suggestion(node, address, typed):
     made = [each["title"] for id, case in SOUND.items() for each in listed(node, address, typed, id, case)]
     assert len(SOUND) == 12

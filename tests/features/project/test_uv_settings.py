@@ -25,6 +25,8 @@ from tests.features.project.test_apply import write
 from tests.support.samples.wheels import make_wheel
 from tests.support.servers.package_index import PASSWORD, package_index
 
+pytestmark = pytest.mark.also_in("libraries")
+
 CODE = "import acme\n"
 PROJECT = '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.11"\ndependencies = ["acme"]\n'
 PINNED = '[[tool.uv.index]]\nname = "corp"\nurl = "URL"\nexplicit = true\n[tool.uv.sources]\nacme = {index = "corp"}\n'

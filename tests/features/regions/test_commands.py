@@ -7,7 +7,6 @@ and run in order; the last one breaks it.
 from __future__ import annotations
 
 import json
-import os
 import re
 import signal
 import subprocess
@@ -30,7 +29,7 @@ from tests.waiting import eventually
 from thaiyyal.api.regions import RegionsOverview
 from thaiyyal.client import ApiError
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("regions"), pytest.mark.timeout(300)]
 
 IN_US = {
     "language": 2,
@@ -150,7 +149,7 @@ def test_a_drill_needs_confirmation_and_can_be_ended_from_another_region(cluster
     assert mask_user(ended.stdout) == transcribed("ap")
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a drill lasts its time")
+@pytest.mark.slow
 def test_the_command_survives_its_node_going_silent_and_ctrl_c_says_the_drill_continues(
     cluster: Cluster,
 ) -> None:

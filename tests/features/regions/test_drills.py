@@ -24,6 +24,8 @@ from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.plans import done
 
+pytestmark = pytest.mark.shard("regions")
+
 EU = {"eu1", "eu2", "euw"}
 
 

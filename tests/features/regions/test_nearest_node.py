@@ -23,6 +23,8 @@ from thaiyyal.client import ApiError, RetrySettings, SyncClient
 
 from lab.nodes import wait_until  # isort: skip
 
+pytestmark = pytest.mark.shard("regions")
+
 IS_SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
 
 
@@ -230,7 +232,7 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
         assert [each.id for each in client.list(tag=("of", "lost")).executions] == [first.id]
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="it takes a minute")
+@pytest.mark.slow
 def test_only_the_cut_off_leader_region_rejects_writes_in_a_partition_or_a_drill(world: World) -> None:
     rig = world.rig
     lost = rig.leader()

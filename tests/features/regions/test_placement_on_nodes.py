@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from datetime import datetime
 from pathlib import Path
@@ -16,7 +15,7 @@ from tests.support.rigs.regions_rig import regions
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.shard("regions"), pytest.mark.timeout(240)]
 
 MODULE = "tests.features.regions.placed_steps"
 STEPS = ("--slots", "1", "--load", MODULE)
@@ -31,6 +30,7 @@ def chain(count: int, type: str = "glance", data: Any = None, **policy: Any) -> 
     }
 
 
+@pytest.mark.smoke
 def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_free(tmp_path: Path) -> None:
     options = (*STEPS, "--region", "eu-west")
     with running_cluster(tmp_path, voters=1, options=options) as cluster, cluster.client() as client:
@@ -59,7 +59,7 @@ def test_a_step_with_a_region_runs_there_and_why_says_when_none_of_its_nodes_is_
         eventually(lambda: client.why(away)["reasons"][0]["code"] == "region_away", what="away")
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="five nodes in namespaces")
+@pytest.mark.slow
 def test_ten_chained_steps_wait_for_ten_commits_and_remote_tasks_also_for_round_trips(tmp_path: Path) -> None:
     with regions(tmp_path, step_options=STEPS) as rig, rig.client(rig.leader()) as client:
         for policy, least_s in (({}, 0.8), ({"region": "us-east"}, 1.6)):

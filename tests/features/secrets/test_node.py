@@ -18,6 +18,8 @@ from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
 
+pytestmark = pytest.mark.shard("access")
+
 PROGRAM = """#!/bin/sh
 cd "$(dirname "$0")"
 echo "$1" >> asked

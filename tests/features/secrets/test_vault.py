@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import threading
 from contextlib import closing
@@ -22,7 +21,11 @@ from tests.support.servers.vault_server import VAULT, vault
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.skipif(VAULT is None or POSTGRES is None, reason="needs vault and postgres")
+pytestmark = [
+    pytest.mark.shard("access"),
+    pytest.mark.needs("vault"),
+    pytest.mark.skipif(VAULT is None or POSTGRES is None, reason="needs vault and postgres"),
+]
 
 POLICY = """
 path "database/creds/refunds" { capabilities = ["read"] }
@@ -218,7 +221,7 @@ def test_after_kill_9_of_the_node_vault_ends_the_login_by_its_ttl(served, databa
     eventually(lambda: not exists(database, login), timeout_s=30, what="the login's end")
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a cluster: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 def test_a_worker_reads_links_reports_waits_to_each_leader_and_revokes_leases_on_stop(
     store, database, tmp_path
 ):

@@ -26,8 +26,7 @@ from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError
 
-pytestmark = pytest.mark.timeout(400)
-in_the_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="several nodes: THAIYYAL_SOAK=1")
+pytestmark = [pytest.mark.shard("templates"), pytest.mark.timeout(400)]
 
 
 @pytest.fixture(scope="module")
@@ -291,7 +290,7 @@ def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(
     assert {each.result() for each in calls} == {"overloaded", "catalogue_refused"}
 
 
-@in_the_soak
+@pytest.mark.slow
 def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(
     keeper: CatalogueFolder, tmp_path: Path
 ):
@@ -309,7 +308,7 @@ def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(
         assert gallery(new, "team") == before
 
 
-@in_the_soak
+@pytest.mark.slow
 def test_every_node_shows_the_same_gallery_when_the_source_is_gone_and_the_leader_killed(
     keeper: CatalogueFolder, tmp_path: Path
 ):

@@ -34,6 +34,8 @@ from tests.features.templates.catalogue_rig import WHEEL, CatalogueFolder, Serve
 from tests.support.system.ssh_keys import Key
 from tests.transcripts import Transcribed, transcribed
 
+pytestmark = pytest.mark.shard("access")
+
 WAYS = ("folder", "http", "git")
 
 

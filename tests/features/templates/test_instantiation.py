@@ -29,6 +29,8 @@ from tests.waiting import wait_for_process
 from thaiyyal import ApprovalRequired, SyncClient
 from thaiyyal.client import ApiError
 
+pytestmark = pytest.mark.shard("templates")
+
 LOOKUP = {
     "workflow.json": chain(
         {"id": "read", "type": "sqlite.query", "data": {"connection": "stock", "sql": "select 7 as n"}},
@@ -328,7 +330,7 @@ async def test_approvers_see_the_workflow_and_a_viewer_cannot_create_one(tmp_pat
             assert (await art.templates.update("payout", dry_run=True))["is_current"]
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a node of its own, which unpacks a package")
+@pytest.mark.slow
 def test_a_third_party_package_comes_from_the_catalogue_through_its_lock_file(tmp_path: Path) -> None:
     source, wheels = tmp_path / "acme", tmp_path / "team" / "packages"
     (source / "acme").mkdir(parents=True)

@@ -5,6 +5,8 @@ import pytest
 from tests.support.nodes.node_process import NodeProcess
 from tests.support.nodes.partitions import request
 
+pytestmark = pytest.mark.shard("templates")
+
 
 @pytest.mark.slow
 def test_the_sample_is_refused_as_too_large(tmp_path):

@@ -25,7 +25,7 @@ from tests.transcripts import Transcribed, transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.also_in("access"), pytest.mark.slow]
 
 PLAIN = "correct horse battery"  # matches no secret pattern
 

@@ -33,6 +33,8 @@ from tests.support.nodes.cluster_process import Cluster
 from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.shard("cluster")
+
 _numbers = count()
 ECHO = {"type": "expression", "data": {"expression": "inputs"}}
 APPROVAL = {"type": "approval", "data": {"title": "Pay?"}}

@@ -505,7 +505,7 @@ def test_a_full_queue_asks_to_send_again(cluster: Cluster) -> None:
 # ---- durability and stored data ----------------------------------------------------------------------------
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="needs three voters: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 def test_deliveries_wait_through_an_election_and_count_once_when_they_are_repeated(
     cluster: Cluster,
 ) -> None:

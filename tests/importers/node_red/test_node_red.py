@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
 from collections import Counter
@@ -23,7 +22,6 @@ from tests.importers.runner import run
 from tests.transcripts import transcribed
 
 RECORDED = json.loads(cases.RECORDED.read_text(encoding="utf-8"))
-SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 
 with_examples = pytest.mark.skipif(
     not cases.EXAMPLES.is_dir(), reason="Node-RED's examples: `make soak` unpacks them"
@@ -121,7 +119,8 @@ def test_a_flow_of_ours_gives_what_node_red_gave(name, address):
 
 
 @with_examples
-@pytest.mark.skipif(not SOAK or not shutil.which("npm"), reason="with THAIYYAL_SOAK=1, and Node.js")
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("npm"), reason="needs Node.js")
 @pytest.mark.timeout(900)
 def test_node_red_itself_gives_what_is_recorded():
     assert comparable(node_red_itself.run_in_node_red()) == comparable(RECORDED)

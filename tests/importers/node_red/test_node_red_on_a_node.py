@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from urllib.request import Request, urlopen
 
 import pytest
@@ -14,7 +13,7 @@ from tests.packages.test_readme_examples import user  # noqa: F401 - a fixture
 from tests.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1"),
+    pytest.mark.slow,
     pytest.mark.skipif(bool(MISSING), reason=MISSING),
     pytest.mark.timeout(600),
 ]

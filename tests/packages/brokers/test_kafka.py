@@ -24,7 +24,11 @@ from thaiyyal_kafka import Kafka, clients, messages, publish
 from thaiyyal_kafka.reading import partitions
 from thaiyyal_kit.tls import SAID
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [
+    pytest.mark.shard("kafka"),
+    pytest.mark.needs("kafka"),
+    pytest.mark.skipif(bool(MISSING), reason=MISSING),
+]
 
 
 @pytest.fixture(scope="module")
@@ -340,7 +344,7 @@ async def test_a_message_that_is_not_confirmed_has_an_unknown_outcome(server, bu
     assert raised.value.code == "outcome_unknown"
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="two more brokers: THAIYYAL_SOAK=1")
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 async def test_a_second_broker_has_to_be_allowed_and_its_death_fails_no_reading():
     with KafkaServer() as first, KafkaServer(first) as second:

@@ -17,7 +17,11 @@ from thaiyyal import ConnectionFailed, Progress, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_mqtt import Mqtt, messages, publish
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [
+    pytest.mark.shard("triggers"),
+    pytest.mark.needs("mosquitto"),
+    pytest.mark.skipif(bool(MISSING), reason=MISSING),
+]
 
 both_protocols = pytest.mark.parametrize("bus", ["v5", "v3.1.1"], indirect=True)
 

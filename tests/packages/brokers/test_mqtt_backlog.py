@@ -11,7 +11,12 @@ from tests.packages.servers.mqtt import MISSING, Mosquitto
 from tests.support.nodes.cluster_load import kill, restart
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.skipif(bool(MISSING), reason=MISSING), pytest.mark.timeout(400)]
+pytestmark = [
+    pytest.mark.shard("triggers"),
+    pytest.mark.needs("mosquitto"),
+    pytest.mark.skipif(bool(MISSING), reason=MISSING),
+    pytest.mark.timeout(400),
+]
 
 SLOW = {"language": 2, "nodes": [{"id": "work", "type": "delay", "data": {"duration": "100ms"}}]}
 TRIGGER = {

@@ -20,7 +20,11 @@ from thaiyyal_mqtt import Mqtt
 from thaiyyal_mqtt import messages as mqtt_messages
 from thaiyyal_rabbitmq import RabbitMQ, messages, publish
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [
+    pytest.mark.shard("triggers"),
+    pytest.mark.needs("rabbitmq"),
+    pytest.mark.skipif(bool(MISSING), reason=MISSING),
+]
 
 
 @pytest.fixture(scope="module")

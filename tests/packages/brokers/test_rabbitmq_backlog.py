@@ -15,7 +15,12 @@ from tests.packages.servers.rabbitmq import MISSING, RabbitServer
 from tests.support.nodes.cluster_load import check_logs, kill, restart
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.skipif(bool(MISSING), reason=MISSING), pytest.mark.timeout(400)]
+pytestmark = [
+    pytest.mark.shard("triggers"),
+    pytest.mark.needs("rabbitmq"),
+    pytest.mark.skipif(bool(MISSING), reason=MISSING),
+    pytest.mark.timeout(400),
+]
 
 SLOW_AT_FIRST = {
     "language": 2,

@@ -17,6 +17,8 @@ from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.testing import opened
 
+pytestmark = pytest.mark.also_in("old-sqlite")
+
 NUMBERS = "with recursive c(n) as (select 1 union all select n + 1 from c where n < {}) select n from c"
 
 

@@ -12,6 +12,8 @@ from tests.packages.templates.runs import all_runs
 from tests.packages.templates.shapes import difference, values_of
 from tests.support.samples.built_in_templates import NAMES
 
+pytestmark = pytest.mark.shard("templates")
+
 RUNS = all_runs()
 
 

@@ -450,6 +450,7 @@ def test_a_hidden_workflow_does_not_change_any_list(served: NodeProcess, hidden:
     assert lists(hidden.callers) == hidden.before
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("name", ["reader", "operator", "operator everywhere", "author"])
 def test_a_hidden_resource_gets_the_same_response_as_a_nonexistent_one(hidden: Hidden, name: str) -> None:
     caller, things = hidden.callers[name], hidden.things
@@ -484,6 +485,7 @@ def normalize_response(answer: Response, about: WorkflowResources) -> tuple[int,
     return answer.status, text
 
 
+@pytest.mark.smoke
 def test_a_hidden_workflow_is_not_revealed_indirectly(hidden: Hidden) -> None:
     author = hidden.callers["author"]
     start = {"workflow_id": "shown", "idempotency_key": "hidden"}
@@ -509,6 +511,7 @@ def test_an_event_starts_nothing_that_its_sender_may_not_start(admin: Caller, hi
     assert len(admin.ask("GET", "/v1/executions?workflow=hidden").json()["executions"]) == count
 
 
+@pytest.mark.smoke
 def test_a_start_denial_applies_to_every_route_that_starts_a_workflow(
     served: NodeProcess, admin: Caller, shown: WorkflowResources
 ) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import shutil
 from pathlib import Path
 from urllib.error import HTTPError
@@ -33,7 +32,6 @@ from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
-long_version = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="make soak")
 
 ISSUER = "https://flows.example.org/names"
 OPTIONS = ("--slots", "1", "--load", STEPS)
@@ -125,7 +123,7 @@ def test_identities_survive_a_failover_and_a_worker_gets_them_only_for_its_own_t
         assert record["target"] == f"{id} pay_out for bank"
 
 
-@long_version
+@pytest.mark.slow
 def test_keys_rotate_automatically_and_are_withdrawn_when_a_voter_is_revoked(tmp_path):
     times = ("--identity-life", "10s", "--identity-notice", "2s", "--identity-key-life", "6s")
     with running_cluster(tmp_path, voters=3, workers=1, options=(*OPTIONS, *times)) as cluster:
@@ -156,7 +154,7 @@ def test_keys_rotate_automatically_and_are_withdrawn_when_a_voter_is_revoked(tmp
             worker.request("POST", "/v1/access/identity:rotate")
 
 
-@long_version
+@pytest.mark.slow
 def test_workload_identity_survives_a_restart_a_damaged_key_and_a_restore(tmp_path):
     def names_at(served: NodeProcess, folder: str) -> dict[str, str]:
         id = begin(served, tmp_path / folder)

@@ -18,8 +18,7 @@ from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import NodeProcess
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(1200)
-in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="minutes of looks: THAIYYAL_SOAK=1")
+pytestmark = [pytest.mark.also_in("endurance-cluster"), pytest.mark.timeout(1200)]
 
 
 @pytest.fixture(scope="module")
@@ -97,7 +96,7 @@ def test_a_breach_detected_before_a_failover_alerts_once(cluster: Cluster) -> No
     assert len(deciders(cluster, "order")) == 1
 
 
-@in_soak
+@pytest.mark.slow
 def test_killing_the_detecting_node_and_then_all_nodes_loses_and_duplicates_no_alert(
     cluster: Cluster,
 ) -> None:

@@ -232,7 +232,7 @@ def rows_in(node: NodeProcess) -> int:
         return connection.execute("SELECT count(*) FROM audit").fetchone()[0]
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="30,000 starts: `make soak` runs it")
+@pytest.mark.slow
 def test_with_a_full_archive_and_audit_quota_the_node_keeps_working_and_reports_the_gap(
     tmp_path: Path,
 ) -> None:

@@ -20,7 +20,7 @@ from thaiyyal.api.dead_letters import DeadLetterBulkResult
 from thaiyyal.client import Start
 
 COUNT = 150
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.smoke, pytest.mark.slow, pytest.mark.timeout(240)]
 
 
 @pytest.fixture(scope="module")

@@ -53,6 +53,7 @@ def why(cluster: Cluster, queue: str) -> dict[str, Any]:
     return found[0] if found else {}
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(
     ("policy", "allowed"),
     [

@@ -94,6 +94,7 @@ def test_bad_releases_roll_back_automatically_across_a_failover(tmp_path):
         ]
 
 
+@pytest.mark.smoke
 def test_canary_counts_and_pending_executions_survive_a_restart_and_a_restore(tmp_path):
     with running_cluster(tmp_path, voters=1, options=("--slots", "1")) as cluster, cluster.client() as client:
         client.register_workflow(workflow_returning(1), workflow_id="order")

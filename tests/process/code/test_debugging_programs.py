@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 
+import pytest
+
 from tests.process.code.driver import run_programs
 from tests.process.code.peers import PROGRAMS
 from tests.process.code.scenarios import SCENARIOS
@@ -12,6 +14,8 @@ from tests.process.code.service import running_service
 from tests.process.code.thaiyyal_engine import thaiyyal
 from tests.support.nodes.embedded_node import run_cli
 from thaiyyal import ApiError
+
+pytestmark = pytest.mark.shard("code-debugging")
 
 
 async def problems_of(client, id):

@@ -19,6 +19,8 @@ from tests.support.rigs.classification_rig import options as privacy_options
 from tests.waiting import eventually
 from thaiyyal import ApiError
 
+pytestmark = pytest.mark.shard("code-files")
+
 MIB = 1 << 20
 WAIT_S = 240
 SOURCE = """

@@ -16,6 +16,8 @@ from tests.process.code.scenarios import SCENARIOS
 from tests.process.code.service import Service, running_service
 from tests.process.code.thaiyyal_engine import thaiyyal
 
+pytestmark = [pytest.mark.shard("code-peers"), pytest.mark.needs("dbos", "temporal")]
+
 ENGINES = {"thaiyyal": thaiyyal, "dbos": peers.dbos, "temporal": peers.temporal}
 Run = tuple[str, Service, dict[str, Outcome]]
 

@@ -39,7 +39,6 @@ from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)
 
-SOAK: Final = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="long run: set THAIYYAL_SOAK=1")
 MODULES: Final = ROOT / "build/tools/dap/node_modules"
 NODE_JS: Final = shutil.which("node") if (MODULES / "@vscode/debugadapter-testsupport").is_dir() else None
 EXTENSION: Final = ROOT / "deploy/vscode"
@@ -99,7 +98,7 @@ def test_the_extension_describes_what_the_adapter_takes() -> None:
     assert (EXTENSION / "LICENSE").read_text() == (ROOT / "LICENSE").read_text()
 
 
-@SOAK
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("npm"), reason="no npm")
 @pytest.mark.timeout(600)
 def test_vsce_packs_the_extension(tmp_path: Path) -> None:
@@ -210,7 +209,7 @@ def test_attach_pauses_live_steps_as_threads_and_resumes_them_with_a_changed_inp
         assert e.said.splitlines()[-1] == transcribed()
 
 
-@SOAK
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_a_long_attach_survives_a_failover_and_steps_resume_after_the_adapter_is_killed(
     tmp_path: Path,

@@ -1,6 +1,5 @@
 """Tests that time travel gives the same states on every node after a join by snapshot and a failover."""
 
-import os
 import sys
 
 import pytest
@@ -13,10 +12,7 @@ from tests.waiting import eventually
 
 pytestmark = [
     pytest.mark.timeout(180),
-    pytest.mark.skipif(
-        not os.environ.get("THAIYYAL_SOAK"),
-        reason="needs three nodes; test_recording_storage.py covers the same cases without nodes",
-    ),
+    pytest.mark.slow,
 ]
 
 

@@ -39,9 +39,6 @@ STEPS: Final = "tests.replay_steps"
 GUIDE: Final = (ROOT / "docs/guides/test-a-change.md").read_text()
 BLOCKS: Final = re.findall(r'```(\w+)(?: title="(.*?)")?\n(.*?)```', GUIDE, re.DOTALL)
 IN_A_NAMESPACE, BY_THE_HOOK = _ISOLATIONS["namespace"], _ISOLATIONS["audit_hook"]
-soak: Final = pytest.mark.skipif(
-    not os.environ.get("THAIYYAL_SOAK"), reason="each start of a process takes a second"
-)
 
 # Imitates a container: the command and its children cannot create namespaces or install seccomp filters.
 REFUSING: Final = """
@@ -233,7 +230,7 @@ def test_features_are_imported_before_user_code_and_the_first_timeout(
     asyncio.run(start_and_close())
 
 
-@soak
+@pytest.mark.slow
 def test_a_step_that_retries_forever_is_reported_for_its_side_effect(
     place: ReplayRig, listener: socket.socket
 ) -> None:
@@ -276,7 +273,7 @@ def test_a_crash_or_memory_exhaustion_fails_one_execution_and_printing_fails_non
     assert (document["summary"]["ok"], document["summary"]["complete"]) == (False, True)
 
 
-@soak
+@pytest.mark.slow
 def test_a_function_that_hangs_or_exits_fails_its_execution(place: ReplayRig) -> None:
     done = place.replay(
         *misbehaving_replay_arguments(place, "stuck", "hang", "exit", "interrupt", "nothing"),
@@ -444,7 +441,7 @@ def test_an_encrypted_bundle_is_replayed_with_its_key(place: ReplayRig) -> None:
     )
 
 
-@soak
+@pytest.mark.slow
 def test_an_unreadable_key_still_produces_valid_json(place: ReplayRig) -> None:
     file, key = encrypted_bundle(place)
     first = place.file("open.tnx", place.bundle(computing("kept", "1")))
@@ -453,7 +450,7 @@ def test_an_unreadable_key_still_produces_valid_json(place: ReplayRig) -> None:
     assert (done.returncode, summary["executions"], summary["complete"]) == (2, 1, False)
 
 
-@soak
+@pytest.mark.slow
 def test_a_change_that_applies_to_no_execution_fails(place: ReplayRig) -> None:
     id = place.client.run(computing("lonely", "1")).id
     done = place.replay(id, "--child", place.file("stranger.json", computing("stranger", "2")))
@@ -461,14 +458,14 @@ def test_a_change_that_applies_to_no_execution_fails(place: ReplayRig) -> None:
     assert done.stderr == transcribed("stranger.json")
 
 
-@soak
+@pytest.mark.slow
 def test_a_replay_without_executions_fails(place: ReplayRig) -> None:
     done = place.replay("--workflow", "never-run", "--json")
     assert (done.returncode, json.loads(done.stdout)["summary"]["ok"]) == (1, False)
     assert done.stderr == transcribed("never-run")
 
 
-@soak
+@pytest.mark.slow
 def test_a_wrong_workflow_is_refused_with_its_line_before_a_node_is_asked(
     place: ReplayRig, listener: socket.socket
 ) -> None:
@@ -478,7 +475,7 @@ def test_a_wrong_workflow_is_refused_with_its_line_before_a_node_is_asked(
     assert re.match(r"Error: \S+wrong.json:1:\d+: nodes\[0\].data.expression: ", done.stderr)
 
 
-@soak
+@pytest.mark.slow
 def test_only_a_terminal_has_the_progress(place: ReplayRig) -> None:
     id = place.client.run(computing("watched", "1")).id
     status, screen = on_terminal(

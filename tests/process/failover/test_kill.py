@@ -29,7 +29,7 @@ ATTEMPTS_MAX = 8
 ANSWER_WITHIN_S = 8.0  # Allows for a busy machine. benchmarks/failover.py measures the real time.
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
 VOTERS, WORKERS = ("v0", "v1", "v2"), ("w0", "w1", "w2")
-pytestmark = pytest.mark.timeout(1800 if ENDURANCE else 300)
+pytestmark = [pytest.mark.also_in("endurance-cluster"), pytest.mark.timeout(1800 if ENDURANCE else 300)]
 numbers = itertools.count(0, 100_000)  # Each test has its own range of execution numbers.
 
 
@@ -136,6 +136,7 @@ class Round:
         print(f"{dict(statuses)}; attempts per effect {dict(sorted(sent.items()))}")
 
 
+@pytest.mark.smoke
 def test_kill_the_leader(cluster: Cluster, sink: Ledger) -> None:
     """Writes on surviving nodes complete, and only writes that were granted before the kill can be in doubt.
 
@@ -162,6 +163,7 @@ def test_kill_the_leader(cluster: Cluster, sink: Ledger) -> None:
     assert [number for number in sent if round_.views[number].status != "completed"] == []
 
 
+@pytest.mark.smoke
 def test_kill_a_worker(cluster: Cluster, sink: Ledger) -> None:
     round_ = Round(cluster, sink)
     with round_.load as load:

@@ -20,7 +20,7 @@ from tests.waiting import eventually
 ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 ITEMS = 100_000 if ENDURANCE else 400
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost")
-pytestmark = pytest.mark.timeout(3000 if ENDURANCE else 180)
+pytestmark = [pytest.mark.also_in("endurance-cluster"), pytest.mark.timeout(3000 if ENDURANCE else 180)]
 
 
 @pytest.fixture

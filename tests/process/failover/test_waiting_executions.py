@@ -21,7 +21,7 @@ ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 WAITING = 10_000 if ENDURANCE else 1_000
 NAP_S = 60 if ENDURANCE else 15
 WAKE_WITHIN_S = 20.0  # Allows for all timers firing at once on a busy machine.
-pytestmark = pytest.mark.timeout(900 if ENDURANCE else 240)
+pytestmark = [pytest.mark.also_in("endurance-cluster"), pytest.mark.timeout(900 if ENDURANCE else 240)]
 
 NAP = {
     "language": 2,

@@ -107,6 +107,7 @@ def test_no_request_fails_during_certificate_renewal_ca_rotation_and_node_revoca
         check_logs(cluster)
 
 
+@pytest.mark.smoke
 async def test_nodes_with_certificates_from_an_external_pki_form_a_cluster(tmp_path: Path) -> None:
     pki = Pki()
 

@@ -38,7 +38,6 @@ from tests.waiting import until
 
 KEY = b"k" * 32
 LOOPBACK = Address("127.0.0.1", 0)
-SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
 
 
 def make(name: str, seeds: Sequence[str] = (), **options: object) -> Gossip:
@@ -98,9 +97,7 @@ async def members(count: int = 0, **options: object) -> AsyncIterator[Members]:
     ("count", "idle_s", "killed"),
     [
         (20, 5.0, 4),
-        pytest.param(
-            100, 120.0, 10, marks=pytest.mark.skipif(not SOAK, reason="long run: set THAIYYAL_SOAK=1")
-        ),
+        pytest.param(100, 120.0, 10, marks=pytest.mark.slow),
     ],
 )
 async def test_members_converge_stay_stable_and_detect_killed_members(

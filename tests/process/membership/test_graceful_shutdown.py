@@ -27,7 +27,6 @@ STEPS = "tests.process.membership.shutdown_steps"
 OPTIONS = ("--slots", "2", "--load", STEPS)
 SPOT = ("--labels", "class=spot,preemptible=true")
 pytestmark = pytest.mark.timeout(180)
-in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1")
 
 
 async def test_unstarted_tasks_are_returned_and_a_running_write_continues(tmp_path: Path) -> None:
@@ -135,7 +134,7 @@ def failures(client: SyncClient, id: str) -> list[str]:
     return [event.detail["code"] for event in client.history(id) if "code" in event.detail]
 
 
-@pytest.mark.parametrize("notice", ["drain", pytest.param("SIGTERM", marks=in_soak)])
+@pytest.mark.parametrize("notice", ["drain", pytest.param("SIGTERM", marks=pytest.mark.slow)])
 def test_a_preempted_node_leaves_under_load_without_in_doubt_writes_or_used_retries(
     tmp_path: Path, notice: str
 ) -> None:
@@ -209,7 +208,7 @@ def kinds(cluster: Cluster) -> list[str]:
     return sorted(each["labels"]["class"] for each in cluster.members().values() if each["role"] == "worker")
 
 
-@in_soak
+@pytest.mark.slow
 def test_pools_start_the_cheapest_suitable_node_type_and_scale_back_to_zero(tmp_path: Path) -> None:
     options = (*OPTIONS, "--queues", "nothing")
     with (

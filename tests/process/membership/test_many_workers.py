@@ -26,7 +26,7 @@ QUIET_S = 120.0 if ENDURANCE else 15.0
 CONVERGED_WITHIN_S = 5.0
 OPTIONS = ("--slots", "1", "--load", "tests.process.cluster_steps")
 VOTERS = 3
-pytestmark = pytest.mark.timeout(900 if ENDURANCE else 240)
+pytestmark = [pytest.mark.also_in("endurance-cluster"), pytest.mark.timeout(900 if ENDURANCE else 240)]
 
 
 @pytest.fixture(scope="module")

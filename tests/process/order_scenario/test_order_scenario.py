@@ -23,7 +23,7 @@ from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 from thaiyyal import ApiError
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.smoke, pytest.mark.timeout(600)]
 
 
 def test_every_report_agrees_with_the_payment_service_after_each_stage(tmp_path):

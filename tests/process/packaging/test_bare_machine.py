@@ -22,7 +22,9 @@ from tests.support.nodes.node_process import ROOT, NodeProcess
 from tests.support.rigs.access_broker_rig import one_step
 
 pytestmark = [
-    pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="takes minutes: `make soak` runs it"),
+    pytest.mark.shard("bare-machine"),
+    pytest.mark.needs("debootstrap"),
+    pytest.mark.slow,
     pytest.mark.timeout(1800),
 ]
 FILE = f"./{single_file.NAME}"

@@ -9,10 +9,13 @@ import pytest
 from tests.support.nodes.node_process import node, run_cli
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.skipif(
-    "old_sqlite" not in os.environ.get("PYTHONPATH", ""),
-    reason="needs SQLite 3.26: make soak SHARD=old-sqlite",
-)
+pytestmark = [
+    pytest.mark.shard("old-sqlite"),
+    pytest.mark.skipif(
+        "old_sqlite" not in os.environ.get("PYTHONPATH", ""),
+        reason="needs SQLite 3.26: make soak SHARD=old-sqlite",
+    ),
+]
 
 WAITS = {
     "language": 2,

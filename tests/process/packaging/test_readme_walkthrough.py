@@ -21,7 +21,7 @@ from tests.support.nodes.node_process import ROOT
 from tests.waiting import wait_for_process
 
 # The first test includes the build. This limit only ends a hang.
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = [pytest.mark.shard("readme"), pytest.mark.timeout(1200)]
 
 CLUSTER_PORT = 15000 + os.getpid() % 8000
 

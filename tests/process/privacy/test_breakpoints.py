@@ -12,6 +12,8 @@ from tests.support.servers.ledger import ledger
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.smoke
+
 IBAN = "DE02120300000000202051"
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import json
-import os
 import re
 import threading
 from collections.abc import Callable, Iterator
@@ -24,9 +23,6 @@ from thaiyyal.api.regions import Drill
 from thaiyyal.client import ClientError
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.xdist_group("drills")]
-soak = pytest.mark.skipif(
-    not os.environ.get("THAIYYAL_SOAK"), reason="each drill takes a quarter of a minute"
-)
 
 STEPS = ("--slots", "2", "--load", "tests.process.cluster_steps")
 NAMES = (f"pay-{number}" for number in itertools.count())
@@ -160,7 +156,7 @@ def test_a_drill_of_the_leader_region_reports_its_pause_and_recovers_without_in_
     assert not [line for line in lost if "drill" in json.loads(line)["reason"]]
 
 
-@soak
+@pytest.mark.slow
 @pytest.mark.parametrize("region", ["us-east", "ap-south"])
 def test_the_drill_of_another_region_has_no_pause(rig: Rig, sink: Ledger, region: str) -> None:
     before, leader = member_states(rig), rig.leader()
@@ -171,7 +167,7 @@ def test_the_drill_of_another_region_has_no_pause(rig: Rig, sink: Ledger, region
     assert member_states(rig) == before
 
 
-@soak
+@pytest.mark.slow
 def test_a_drill_retries_reads_silences_restarted_and_new_nodes_and_can_be_ended_manually(
     rig: Rig, sink: Ledger
 ) -> None:
@@ -208,7 +204,7 @@ def test_a_drill_retries_reads_silences_restarted_and_new_nodes_and_can_be_ended
     rig.heal()
 
 
-@soak
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", ["the witness", "the leader that took over"])
 def test_a_drill_ends_early_without_a_quorum_when_a_voter_elsewhere_is_killed(rig: Rig, killed: str) -> None:
     lead_from(rig, rig.node("eu-west"))
@@ -224,7 +220,7 @@ def test_a_drill_ends_early_without_a_quorum_when_a_voter_elsewhere_is_killed(ri
     assert str(refused.value).replace(victim.id, "<victim>") == transcribed(2, 5, 3, "<victim>")
 
 
-@soak
+@pytest.mark.slow
 @pytest.mark.parametrize(("region", "outcome"), [("us-east", "called_off"), ("eu-west", "completed")])
 def test_a_drill_ends_even_if_the_leader_is_killed_during_preparation(
     rig: Rig, sink: Ledger, region: str, outcome: str
@@ -244,7 +240,7 @@ def test_a_drill_ends_even_if_the_leader_is_killed_during_preparation(
     assert len(sink.of(name)) == 1
 
 
-@soak
+@pytest.mark.slow
 def test_a_drained_region_gives_up_the_leader_and_its_tasks_and_keeps_its_votes(
     rig: Rig, sink: Ledger
 ) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,9 +12,7 @@ import pytest
 from tests.support.rigs.regions_rig import Rig, regions
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.skipif(
-    os.environ.get("THAIYYAL_SOAK") != "1", reason="long run: set THAIYYAL_SOAK=1"
-)
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

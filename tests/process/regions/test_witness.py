@@ -183,7 +183,7 @@ def test_a_cluster_recovered_from_the_witness_directory_leads_and_decrypts_value
     assert (member["region"], member.get("witness", False)) == ("ap", False)
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="make soak")
+@pytest.mark.slow
 def test_a_node_stores_its_region_only_if_the_cluster_accepts_it(cluster: Cluster) -> None:
     node = cluster.nodes["ap"]
     node.kill()

@@ -9,8 +9,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.nodes.node_process import ROOT, node
 from tests.transcripts import transcribed
+
+pytestmark = pytest.mark.smoke
 
 
 def test_the_example_approval_is_requested_and_its_form_is_submitted(tmp_path: Path) -> None:

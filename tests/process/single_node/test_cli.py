@@ -37,6 +37,7 @@ def on_terminal(*arguments: str, node: NodeProcess, columns: int = 120) -> tuple
     return terminal.on_terminal([COMMAND, *arguments], cwd=ROOT, env=environment, columns=columns)
 
 
+@pytest.mark.smoke
 def test_run_on_a_terminal_shows_steps_as_they_go_and_the_result(running: NodeProcess) -> None:
     status, screen = on_terminal("run", ORDER, node=running)
     assert status == 0
@@ -118,6 +119,7 @@ def test_tables_drop_columns_to_fit_a_width_of_80(running: NodeProcess) -> None:
         assert (status, max(map(len, table)) <= 80) == (0, True), table
 
 
+@pytest.mark.smoke
 def test_run_on_a_pipe_prints_the_result_alone(running: NodeProcess) -> None:
     ran = run_cli("run", ORDER, node=running)
     assert (ran.returncode, ran.stderr) == (0, "")
@@ -136,6 +138,7 @@ def test_watch_attaches_to_a_running_execution_and_shows_its_full_history(runnin
     assert (status, "14/14" in screen) == (0, True)
 
 
+@pytest.mark.smoke
 def test_watch_continues_after_the_node_is_killed_and_restarted(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as process:
         workflow = tmp_path / "slow.json"
@@ -166,6 +169,7 @@ def test_watch_continues_after_the_node_is_killed_and_restarted(tmp_path: Path) 
     assert seen[-1]["type"] == "execution_completed"
 
 
+@pytest.mark.smoke
 def test_list_get_and_cancel(running: NodeProcess, tmp_path: Path) -> None:
     waits = tmp_path / "waits.json"
     waits.write_text(json.dumps(DELAY))
@@ -202,6 +206,7 @@ def test_a_file_is_uploaded_and_downloaded(running: NodeProcess, tmp_path: Path,
     assert (tmp_path / "out" / "logo.png").read_bytes() == logo.read_bytes()
 
 
+@pytest.mark.smoke
 def test_ctrl_c_on_run_leaves_the_execution_running_and_says_how_to_follow(running: NodeProcess) -> None:
     workflow = '{"nodes": [{"id": "a", "type": "delay", "data": {"duration": "1h"}}]}'
     environment = {**os.environ, "THAIYYAL_NODE": running.address}
@@ -280,6 +285,7 @@ def quickstart(data_dir: Path, *options: str) -> subprocess.CompletedProcess[str
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=90)
 
 
+@pytest.mark.smoke
 def test_the_quickstart_runs_the_example_and_ends(tmp_path: Path) -> None:
     for _ in range(2):  # The second run reuses the data directory.
         ran = quickstart(tmp_path / "run" / "data", "--port", "0")

@@ -18,7 +18,7 @@ from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_c
 from tests.support.samples.wheels import make_wheel
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("code"), pytest.mark.timeout(300)]
 
 SHOP = """import asyncio
 from thaiyyal import step_type, workflow

@@ -16,6 +16,8 @@ from examples.services import Services
 from tests.support.nodes.node_process import node
 from thaiyyal.client import Execution, SyncClient
 
+pytestmark = pytest.mark.smoke
+
 EXAMPLES = Path(__file__).parents[3] / "examples"
 NAMES = sorted(path.stem for path in EXAMPLES.glob("*.json") if path.stem != "clients")
 

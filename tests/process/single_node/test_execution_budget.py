@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.cost import excess, measure, recorded
+
+pytestmark = pytest.mark.smoke
 
 
 async def test_an_execution_costs_no_more_calls_entries_and_bytes_than_its_budget(tmp_path: Path) -> None:

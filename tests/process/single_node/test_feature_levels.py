@@ -25,7 +25,7 @@ from tests.support.rigs.releases_rig import workflow_returning
 from tests.waiting import eventually
 from thaiyyal.errors import ApiError
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.smoke, pytest.mark.slow, pytest.mark.timeout(180)]
 
 STEP_POLICY = 'permit (principal in Workflow::"w", action == Action::"secret", resource == Secret::"db");'
 REQUESTS = {

@@ -32,6 +32,7 @@ def delayed(duration: str) -> dict[str, object]:
     }
 
 
+@pytest.mark.smoke
 def test_a_node_runs_the_example_and_shuts_down_cleanly(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as process:
         with process.client() as client:
@@ -82,6 +83,7 @@ def test_a_node_that_is_asked_to_stop_ends_event_streams_at_once(tmp_path: Path)
             list(events)
 
 
+@pytest.mark.smoke
 def test_acknowledged_executions_survive_kill_9_and_continue(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as process:
         with process.client() as client:
@@ -101,6 +103,7 @@ def test_acknowledged_executions_survive_kill_9_and_continue(tmp_path: Path) -> 
             assert len(client.list(limit=100).executions) == 21
 
 
+@pytest.mark.smoke
 def test_a_start_repeated_under_its_key_after_kill_9_is_the_same_execution(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as process:
         with process.client() as client:
@@ -116,6 +119,7 @@ def test_a_start_repeated_under_its_key_after_kill_9_is_the_same_execution(tmp_p
             assert (caught.value.status, caught.value.code) == (422, "conflict")
 
 
+@pytest.mark.smoke
 def test_a_second_node_on_the_same_data_is_refused_and_names_the_first(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as first:
         second = NodeProcess(tmp_path / "data", "--slots", "1")
@@ -150,6 +154,7 @@ def test_an_unusable_data_directory_gives_a_one_line_error(tmp_path: Path) -> No
     assert line == transcribed()
 
 
+@pytest.mark.smoke
 def test_a_damaged_log_stops_the_node_with_a_one_line_error(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as process:
         with process.client() as client:
@@ -198,6 +203,7 @@ def test_a_node_is_alive_before_it_is_ready_and_says_so(tmp_path: Path) -> None:
     assert status["runners"]["runners_ready"] == 1
 
 
+@pytest.mark.smoke
 def test_cancel_of_a_waiting_execution_is_durable(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as process:
         with process.client() as client:

@@ -18,7 +18,7 @@ from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
 from tests.support.samples.wheels import make_wheel
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("code"), pytest.mark.timeout(300)]
 
 OLD, NEW = platform.machine(), "aarch64" if platform.machine() == "x86_64" else "x86_64"
 FLOW = """from thaiyyal import workflow

@@ -25,7 +25,7 @@ from tests.support.nodes.embedded_node import embedded_node
 from tests.support.servers.package_index import PASSWORD
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("libraries"), pytest.mark.timeout(300)]
 
 
 def test_deploy_replaces_a_public_library_and_follows_the_lock_file(indexes, tmp_path: Path) -> None:  # noqa: F811

@@ -10,8 +10,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from benchmarks.history import LAST_RELEASE
 from tests.support.nodes.node_process import ROOT
+
+pytestmark = pytest.mark.smoke
 
 RELEASES = ROOT / "tests" / "data" / "releases"
 

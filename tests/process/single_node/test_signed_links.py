@@ -20,6 +20,8 @@ from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError, SyncClient
 
+pytestmark = pytest.mark.smoke
+
 PUBLIC = "https://flows.example.org"
 JSON = {"Content-Type": "application/json"}
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}

@@ -5,10 +5,14 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.support.nodes.node_process import node, run_cli
 from tests.waiting import eventually
 from thaiyyal.api.executions.step_logs import StepLine
 from thaiyyal.client import SyncClient
+
+pytestmark = pytest.mark.smoke
 
 TALKS = {
     "language": 2,

@@ -15,7 +15,7 @@ from tests.support.servers.ledger import ledger
 from tests.support.servers.otlp import Receiver, Span, black_hole, receiver
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.smoke, pytest.mark.timeout(240)]
 
 CALLER = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 STATE = "shop=t61rcWkgMzE,other=1"

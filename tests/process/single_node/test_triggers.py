@@ -87,6 +87,7 @@ def ended(client: Any, name: str, count: int) -> list[Any]:
     return eventually(look, what="runs", every_s=0.2)
 
 
+@pytest.mark.smoke
 def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
     cluster, client, tmp_path, capsys, monkeypatch
 ):

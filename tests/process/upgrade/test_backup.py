@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 
 from tests.support.nodes import login
 from tests.support.nodes.cluster_process import running_cluster
@@ -90,6 +91,7 @@ async def check_results(address: str, expected: dict[str, int]) -> None:
             checks.create_task(check(session, execution_id, factor))
 
 
+@pytest.mark.smoke
 async def test_a_backup_under_load_restores_every_acknowledged_execution(
     tmp_path: Path,
 ) -> None:

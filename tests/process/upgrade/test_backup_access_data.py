@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -14,9 +13,7 @@ from tests.support.nodes.node_process import node, run_cli
 from tests.support.rigs.access_broker_rig import one_step, put_rules, run
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("THAIYYAL_SOAK"), reason="many starts: `make soak` runs it"
-)
+pytestmark = pytest.mark.slow
 
 RULE = 'permit (principal in Workflow::"refund", action == Action::"secret", resource == Secret::"db");'
 READS = one_step("read", "backwards", text="{{ secrets.db }}")

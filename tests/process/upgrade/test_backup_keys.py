@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from contextlib import closing
 from pathlib import Path
 
@@ -123,7 +122,7 @@ async def test_an_older_backup_with_the_newest_keys_decrypts_all_but_erased_subj
     assert files_with([*of_ann, ANN.encode()], old) == files_with([*of_ann, ANN.encode()], new) == []
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="long run: set THAIYYAL_SOAK=1")
+@pytest.mark.slow
 def test_a_demoted_voter_also_erases_its_keys(tmp_path):
     with running_cluster(tmp_path / "cluster", options=node_options(tmp_path)) as cluster:
         leader = cluster.leader()

@@ -37,7 +37,7 @@ from thaiyyal.client import Start
 
 OPTIONS = ("--slots", "1")
 RATE_PAUSE_S = 0.05  # The pause between a client's batches, for a moderate load.
-LONG_RUN = pytest.mark.skipif(os.environ.get("THAIYYAL_SOAK") != "1", reason="make soak")
+LONG_RUN = pytest.mark.slow
 LENIENT = flow(
     step("check", "condition", condition="1 > 2"),
     step("end", "expression", {"retries": 3}, expression="1"),

@@ -14,6 +14,8 @@ from tests.support.resource_limits import node_scenarios, supervisor_scenarios, 
 from tests.support.resource_limits.node_scenarios import FULL, MIB, SMALL
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.also_in("endurance-sizes")
+
 endurance_only = pytest.mark.skipif(
     os.environ.get("THAIYYAL_ENDURANCE") != "1",
     reason="LEFT OUT: four steps of 3 GiB on a node of 8 (THAIYYAL_ENDURANCE=1)",

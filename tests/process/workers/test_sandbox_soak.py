@@ -16,7 +16,7 @@ from tests.waiting import until
 
 pytestmark = [
     needs_sandbox,
-    pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="only in `make soak`"),
+    pytest.mark.slow,
 ]
 
 OTHER = 'permit (principal in Workflow::"w1", action == Action::"connect", resource == Host::"a.example:25");'

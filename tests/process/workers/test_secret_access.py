@@ -7,6 +7,8 @@ import pytest
 from tests.support.rigs.access_broker_rig import access_broker_node, one_step, put_rules, run
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.smoke
+
 SECRET = "s3cret-of-the-shop"
 
 

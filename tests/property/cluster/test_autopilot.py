@@ -227,7 +227,8 @@ story = st.lists(
 )
 
 
-pytestmark = pytest.mark.no_cover  # with coverage tracing, the soak run takes hours
+# With coverage tracing, the soak run takes hours.
+pytestmark = [pytest.mark.shard("long-properties"), pytest.mark.no_cover]
 EXAMPLES = 40 if os.environ.get("THAIYYAL_SOAK") else 15  # each takes a second or more
 
 

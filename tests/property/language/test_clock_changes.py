@@ -16,6 +16,8 @@ import pytest
 
 from node.language.v2.expressions import dates
 
+pytestmark = pytest.mark.also_in("endurance-sizes")
+
 ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 DAYS = (1, -1, 7, -30, 365) if ENDURANCE else (1, -1)
 HOURS = range(-26, 27) if ENDURANCE else (-48, -24, -23, -2, -1, 0, 1, 25)

@@ -7,6 +7,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,6 +18,8 @@ from node.language.runtime.executor import run_local
 from node.language.steps.base import Services
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import to_json
+
+pytestmark = pytest.mark.shard("long-properties")
 
 json_values = st.recursive(
     st.one_of(st.none(), st.booleans(), st.integers(), st.floats(allow_nan=False), st.text(max_size=8)),

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import contextlib
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -13,6 +14,8 @@ from node.language.v2.expressions.functions import FUNCTIONS
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import compile_template
+
+pytestmark = pytest.mark.shard("long-properties")
 
 # fmt: off
 PIECES = [

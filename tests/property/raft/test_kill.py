@@ -18,6 +18,8 @@ from raft.journal import FileJournal, JournalSettings
 from raft.snapshots import FileSnapshotStore
 from raft.storage_api import Entry
 
+pytestmark = pytest.mark.shard("long-properties")
+
 ROOT = Path(__file__).parents[3]
 SETTINGS = JournalSettings(segment_bytes=65536, reserve_bytes=4096)
 ROUNDS = 12

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.seeds import fresh_seed
+from tests.seeds import fresh_seed, with_smoke
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
 
 BLOCK = 8
@@ -27,7 +27,7 @@ def play(seed: int) -> ClusterWorld:
         return simulate(seed, Path(directory))
 
 
-@pytest.mark.parametrize("block", range(6))
+@pytest.mark.parametrize("block", with_smoke(range(6)))
 def test_every_guarantee_holds_for_fixed_seeds(block: int) -> None:
     worlds = [play(seed) for seed in range(block * BLOCK, (block + 1) * BLOCK)]
     assert sum(sum(world.faults.values()) for world in worlds) > 40
@@ -37,6 +37,7 @@ def test_every_guarantee_holds_for_fixed_seeds(block: int) -> None:
     assert sum(world.checks.evictions.total() for world in worlds) > 0
 
 
+@pytest.mark.smoke
 def test_every_guarantee_holds_for_seeds_that_once_failed() -> None:
     for seed in REGRESSION_SEEDS:
         play(seed)

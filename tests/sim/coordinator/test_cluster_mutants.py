@@ -27,6 +27,7 @@ def test_some_seed_detects_the_mutant(mutant: Mutant) -> None:
     pytest.fail(f"{len(mutant.seeds)} seeds acquit an engine that is wrong: {mutant.name}")
 
 
+@pytest.mark.smoke
 def test_every_mutant_patches_code_that_exists() -> None:
     for mutant in MUTANTS:
         with mutant.at_work():  # This raises AttributeError after the patched code has moved.

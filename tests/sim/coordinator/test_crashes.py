@@ -16,6 +16,8 @@ import pytest
 from tests.sim.coordinator.runtime.virtual_loop import run
 from tests.sim.coordinator.world import simulate
 
+pytestmark = pytest.mark.smoke
+
 SEEDS = int(os.environ.get("COORDINATOR_SIM_SEEDS", "25"))
 FIRST = int(os.environ.get("COORDINATOR_SIM_FROM", "1"))
 

@@ -9,6 +9,7 @@ from collections import Counter
 
 import pytest
 
+from tests.seeds import with_smoke
 from tests.sim.coordinator.payment_mutants import MUTANTS
 from tests.sim.coordinator.payment_world import simulate
 
@@ -23,7 +24,7 @@ SEEDS_THAT_FAILED = [
 VERDICTS = ("took effect under", "was sent again", "neither done nor shown", "interrupted the write")
 
 
-@pytest.mark.parametrize("block", range(15))
+@pytest.mark.parametrize("block", with_smoke(range(15)))
 def test_no_write_is_repeated_or_forgotten(block):
     actions = Counter()
     for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):
@@ -33,6 +34,7 @@ def test_no_write_is_repeated_or_forgotten(block):
     assert actions["redrive"]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("seed", SEEDS_THAT_FAILED)
 def test_a_seed_that_once_failed_passes(seed):
     simulate(seed, checks_recordings=True)

@@ -9,6 +9,7 @@ from collections import Counter
 
 import pytest
 
+from tests.seeds import with_smoke
 from tests.sim.coordinator.payment_mutants import SAGA_MUTANTS
 from tests.sim.coordinator.payment_world import simulate
 from tests.sim.coordinator.saga_world import SagaWorld
@@ -16,7 +17,7 @@ from tests.sim.coordinator.saga_world import SagaWorld
 SEEDS_PER_TEST = 8
 
 
-@pytest.mark.parametrize("block", range(25))
+@pytest.mark.parametrize("block", with_smoke(range(25)))
 def test_every_write_is_compensated_once_and_in_order(block):
     totals = Counter()
     for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):

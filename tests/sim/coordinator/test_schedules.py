@@ -14,9 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.seeds import fresh_seed
+from tests.seeds import fresh_seed, with_smoke
 from tests.sim.coordinator.cluster_world import simulate
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
+
+pytestmark = pytest.mark.shard("sim-schedules")
 
 BLOCK = 3
 FRESH = int(os.environ.get("SCHEDULES_SIM_FRESH", "300" if os.environ.get("THAIYYAL_SOAK") else "3"))
@@ -31,7 +33,7 @@ def play(seed: int) -> ScheduledWorld:
     return world
 
 
-@pytest.mark.parametrize("block", range(2))
+@pytest.mark.parametrize("block", with_smoke(range(2)))
 def test_each_scheduled_time_is_decided_once_while_the_leader_fails_at_that_time(block: int) -> None:
     worlds = [play(seed) for seed in range(block * BLOCK, (block + 1) * BLOCK)]
     assert sum(sum(world.faults.values()) for world in worlds) > 15

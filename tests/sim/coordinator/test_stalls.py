@@ -9,6 +9,7 @@ import pytest
 
 from node.coordinator.leader.scheduling import dispatcher
 from node.coordinator.leader.workers.sessions import SessionTable
+from tests.seeds import with_smoke
 from tests.sim.coordinator import payment_world, stall_world
 from tests.sim.coordinator.saga_world import SagaWorld
 from tests.sim.coordinator.stall_world import simulate
@@ -20,7 +21,7 @@ MUTANTS = {
 }
 
 
-@pytest.mark.parametrize("block", range(2))
+@pytest.mark.parametrize("block", with_smoke(range(2)))
 def test_every_guarantee_holds_through_stalls(block):
     totals = Counter()
     for seed in (range(20), range(20, 100))[block]:

@@ -29,7 +29,6 @@ from tests.sim.gossip.scenarios import (
 from tests.sim.gossip.simulation import Network, Simulation, node_name
 
 SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
-soak = pytest.mark.skipif(not SOAK, reason="long run: set THAIYYAL_SOAK=1")
 T = GossipSettings().probe_period_s
 
 
@@ -58,6 +57,7 @@ def test_an_update_reaches_all_in_logarithmic_rounds(members: int, loss: float, 
 # Detection.
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("members", [3, 5, 10])
 def test_in_a_small_cluster_a_killed_member_is_dead_for_all_within_3_to_5_seconds(members: int) -> None:
     """Round-robin probing has a longer tail. In 1,000 runs, 99% took under 4.95 s, and the longest took 5.8 s."""
@@ -158,7 +158,7 @@ def test_local_health_saves_healthy_members_from_slow_ones(slow: int) -> None:
     assert on.deaths == 0
 
 
-@soak
+@pytest.mark.slow
 def test_lifeguard_against_plain_swim() -> None:
     on = slow_members(100, 5, seconds=60.0, seeds=range(5), settings=GossipSettings())
     off = slow_members(100, 5, seconds=60.0, seeds=range(5), settings=plain_swim(GossipSettings()))
@@ -167,6 +167,7 @@ def test_lifeguard_against_plain_swim() -> None:
     assert on.deaths <= off.deaths
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("seed", range(5))
 def test_a_member_paused_for_two_seconds_is_suspected_never_dead_and_refutes(seed: int) -> None:
     """The pause is shorter than the minimum suspicion timeout."""
@@ -209,6 +210,7 @@ def test_the_sides_of_a_ten_minute_partition_merge_automatically(
     assert healed.false_deaths == 0, "the merge suspects, it does not bury"
 
 
+@pytest.mark.smoke
 def test_one_side_of_a_partition_declares_the_other_dead_in_time() -> None:
     assert cut_and_heal(10, cut_s=30.0).apart_s <= 20.0
 
@@ -248,6 +250,7 @@ def test_a_member_that_restarts_after_being_declared_dead_is_alive_again() -> No
     assert {core.live_count for core in sim.cores} == {10}
 
 
+@pytest.mark.smoke
 def test_everybody_restarting_at_once_forms_the_cluster_again() -> None:
     sim = Simulation(10, seed=1)
     sim.run(5.0)
@@ -261,6 +264,7 @@ def test_everybody_restarting_at_once_forms_the_cluster_again() -> None:
     assert {core.live_count for core in sim.cores} == {10}
 
 
+@pytest.mark.smoke
 def test_leaving_is_seen_by_all_without_a_suspicion() -> None:
     sim = Simulation(100, seed=1)
     sim.run(5.0)
@@ -287,6 +291,7 @@ def test_one_seed_gives_one_run() -> None:
     assert trace(1) != trace(2)
 
 
+@pytest.mark.smoke
 def test_cores_keep_their_invariants_under_loss_pauses_and_partitions() -> None:
     sim = Simulation(12, seed=9, network=Network(loss=0.2), settings=GossipSettings(stream_probe=False))
     for step in range(60):

@@ -20,6 +20,7 @@ def run(seeds: range) -> Counter[str]:
     return totals
 
 
+@pytest.mark.smoke
 def test_a_few_seeds_move_the_tenant_and_lose_nothing() -> None:
     assert run(range(25))["opened"] > 25
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.seeds import fresh_seed
+from tests.seeds import fresh_seed, with_smoke
 from tests.sim.raft.drivers import run_drivers
 
 
-@pytest.mark.parametrize("block", range(4))
+@pytest.mark.parametrize("block", with_smoke(range(4)))
 def test_recorded_seeds_lose_nothing(block: int, tmp_path: Path) -> None:
     acknowledged = crashes = scrubs = 0
     for seed in range(block * 10, block * 10 + 10):
@@ -29,6 +29,7 @@ def test_fresh_seeds_lose_nothing(tmp_path: Path) -> None:
         run_drivers(seed, tmp_path / str(seed))
 
 
+@pytest.mark.smoke
 def test_disks_that_ignore_syncs_are_detected(tmp_path: Path) -> None:
     """This validates the simulation: if syncs do nothing, a power loss must lose acknowledged data."""
     convicted = 0

@@ -15,6 +15,8 @@ from tests.sim.raft.lab import Lab
 from tests.sim.raft.regions import NAMES, Regions
 from tests.sim.raft.world import Node, plan_for, run
 
+pytestmark = pytest.mark.smoke
+
 MORE = 30 if os.environ.get("THAIYYAL_SOAK") == "1" else 1
 SEEDS = range(3 * MORE)
 

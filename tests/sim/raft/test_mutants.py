@@ -9,6 +9,7 @@ from tests.sim.raft.mutants import MUTANTS, Mutant
 from tests.sim.raft.world import plan_for, run
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.schedule], ids=lambda m: m.name)
 def test_the_scripted_scenario_detects_the_mutant(mutant: Mutant) -> None:
     assert mutant.schedule is not None

@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from tests.seeds import fresh_seed
+from tests.seeds import fresh_seed, with_smoke
 from tests.sim.raft.world import Plan, plan_for, run
 
 RECORDED = 300
@@ -20,7 +20,7 @@ FRESH = 300
 """The number of new random seeds per run. `RAFT_SIM_FRESH` overrides it."""
 
 
-@pytest.mark.parametrize("block", range(10))
+@pytest.mark.parametrize("block", with_smoke(range(10), 2))
 def test_every_guarantee_holds_for_fixed_seeds(block: int) -> None:
     size = RECORDED // 10
     for seed in range(block * size, (block + 1) * size):
@@ -33,10 +33,12 @@ def test_every_guarantee_holds_for_fresh_seeds() -> None:
         run(plan_for(seed))
 
 
+@pytest.mark.smoke
 def test_a_final_command_that_a_leader_change_discards_is_proposed_again() -> None:
     run(plan_for(801806369))
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("voters", [1, 3, 5, 7])
 @pytest.mark.parametrize("storm", [False, True])
 def test_each_group_size_survives_crashes(voters: int, storm: bool) -> None:
@@ -55,6 +57,7 @@ def test_every_guarantee_holds_while_leaders_with_stalled_disks_are_confirmed_an
     assert sum(outcome.confirmations_during_stalls for outcome in outcomes) > 20
 
 
+@pytest.mark.smoke
 def test_without_faults_nothing_is_refused_for_long_and_nobody_is_deposed() -> None:
     outcome = run(Plan(seed=1, net="tcp", crash="none", snapshots=True, faults_s=0.9))
     assert outcome.terms <= 3

@@ -13,7 +13,6 @@ from typing import Any
 from urllib.request import Request
 
 from benchmarks.harness.node_source import program_and_folder
-from tests.runner import cpu_time
 from tests.support.http_requests import urlopen
 from tests.support.nodes import fork_server
 
@@ -119,8 +118,6 @@ class NodeProcess:
     def kill(self) -> None:
         """Send SIGKILL, and wait for the process to exit."""
         assert self.process is not None
-        if self.process.returncode is None:
-            cpu_time.count_orphans_of(self.pid)
         self.process.kill()
         self.process.wait()
 

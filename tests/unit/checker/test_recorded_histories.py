@@ -16,6 +16,8 @@ from checker.history import parse_history
 from checker.linearizability import Verdict, check
 from checker.models import model_named
 
+pytestmark = pytest.mark.shard("long-unit")
+
 ROOT = Path(__file__).parents[3]
 OWN = ROOT / "tests" / "data" / "histories"
 SHARED = ROOT.parent / "shared" / "histories"

@@ -18,6 +18,8 @@ from node.language.packages.pins import BUNDLED_INTEGRATIONS
 from tests.packages.wheel_folders import wheels_of
 from tests.unit.cli.conftest import Command
 
+pytestmark = pytest.mark.shard("integrations")
+
 SECRET = "correct-horse-battery"
 DATABASE = '[connections.db]\ntype = "sqlite"\npath = "shop.db"\nmode = "create"\n'
 STEPS = """

@@ -24,6 +24,8 @@ from tests.unit.coordinator.sagas.test_compensation import *  # noqa: F403
 from tests.unit.coordinator.sagas.test_races import *  # noqa: F403
 from tests.unit.debugging.time_travel.test_every_event import ENDS
 
+pytestmark = pytest.mark.shard("debugging")
+
 LANGUAGE = LanguageEnvironment(asdict(Settings()), {"write": ("write", None)}, [])
 
 

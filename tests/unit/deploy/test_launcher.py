@@ -20,6 +20,8 @@ from tests.support.system.small_disk import mounted
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import wait_for_process
 
+pytestmark = pytest.mark.shard("packaging")
+
 MACHINE = os.uname().machine
 NOBODY = 65534
 FAKE_PYTHON = (

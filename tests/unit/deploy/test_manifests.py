@@ -24,6 +24,8 @@ from tests.support.nodes.pods import image
 from tests.unit.deploy.queries import DEPLOY
 from tests.unit.deploy.test_regions import SITES, built
 
+pytestmark = pytest.mark.shard("packaging")
+
 API, CLUSTER = 7410, 7411
 NAMESPACE: Final = "thaiyyal"
 KUBERNETES: Final = "kubernetes-validate==1.37.0"  # schemas of every version since 1.25, 12 MB

@@ -6,6 +6,7 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
 import yaml
 
 from node.features import metrics
@@ -22,6 +23,8 @@ from tests.unit.deploy.queries import (
     rules,
     unknown_names,
 )
+
+pytestmark = pytest.mark.shard("packaging")
 
 EVERY = [metric for group in metrics() for metric in group.metrics]
 

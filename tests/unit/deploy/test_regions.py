@@ -21,6 +21,8 @@ from node.identity.join_tokens import JoinToken
 from node.process.settings import ClusterSettings
 from tests.unit.deploy.queries import DEPLOY
 
+pytestmark = pytest.mark.shard("packaging")
+
 SITES: Final = ("eu-west", "us-east", "ap-south")
 TOKEN: Final = JoinToken(ca_fingerprint=b"f" * 32, secret=b"s" * 20).text
 with_kubectl = pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")

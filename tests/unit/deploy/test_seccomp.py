@@ -21,7 +21,11 @@ from node.worker.sandbox.builder import SandboxBuilder
 print(asyncio.run(SandboxBuilder(WorkerSettings()).probe()), end="")
 """
 
-pytestmark = [needs_sandbox, pytest.mark.skipif(LIBRARY is None, reason="libseccomp is not installed")]
+pytestmark = [
+    pytest.mark.also_in("workers"),
+    needs_sandbox,
+    pytest.mark.skipif(LIBRARY is None, reason="libseccomp is not installed"),
+]
 
 
 def probe_sandbox(profile: Path) -> str:

@@ -14,6 +14,8 @@ import pytest
 from tests.browser.conftest import launch_browser, playwright
 from tests.unit.docs.openapi import kind, page
 
+pytestmark = pytest.mark.shard("packaging")
+
 ROOT: Final = Path(__file__).parents[3]
 _LOADED: Final = re.compile(
     r"<(?:script|img|iframe|source|link)\b[^>]*\b(?:src|srcset|href)=\"?((?:https?:)?//[^\" >]+)"

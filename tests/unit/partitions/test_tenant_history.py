@@ -36,6 +36,8 @@ from tests.unit.coordinator.plans import chain, done, waits
 from tests.unit.coordinator.rig import running
 from tests.waiting import until
 
+pytestmark = pytest.mark.also_in("old-sqlite")
+
 TWO, WAIT = chain(2), chain(1, effect="wait")
 IDS = itertools.count(1)
 

@@ -18,6 +18,8 @@ from node.features.templates.format.requirements import workflow_requirements
 from node.features.templates.format.search import build_word_index, query_words, search
 from tests.support.samples.built_in_templates import FOLDER, NAMES, built_in
 
+pytestmark = pytest.mark.shard("templates")
+
 TASKS = ("data", "business", "operations", "joining", "ai")
 EXAMPLES = FOLDER.with_name("examples")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -20,6 +19,8 @@ from tests.support.rigs.sandbox_rig import needs_sandbox
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
+
+pytestmark = pytest.mark.shard("workers")
 
 STEPS = "tests.features.access.egress_log.steps"
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost")
@@ -255,7 +256,7 @@ def test_entries_survive_a_restart_and_are_encrypted_if_values_are(tmp_path):
         assert name in refused(node, found)[0]
 
 
-@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="four nodes: `make soak` runs it")
+@pytest.mark.slow
 def test_entries_from_a_worker_survive_the_loss_of_the_leader(tmp_path, ports):
     with running_cluster(tmp_path, workers=1, options=("--load", STEPS, *OPTIONS)) as cluster:
         leader, worker = cluster.leader(), cluster.nodes["w0"]

@@ -22,10 +22,13 @@ from tests.support.servers.oauth_server import CLIENT, INSTALL_DIR, NODE_JS, Per
 from tests.transcripts import transcribed
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(
-    NODE_JS is None,
-    reason=f"no OAuth server: npm install --prefix {INSTALL_DIR.name} oidc-provider in build/tools",
-)
+pytestmark = [
+    pytest.mark.shard("access"),
+    pytest.mark.skipif(
+        NODE_JS is None,
+        reason=f"no OAuth server: npm install --prefix {INSTALL_DIR.name} oidc-provider in build/tools",
+    ),
+]
 
 
 @contextlib.asynccontextmanager

@@ -24,10 +24,13 @@ from tests.transcripts import transcribed
 from thaiyyal._transport.login_store import find_login
 from thaiyyal.client import ApiError, Client, SyncClient
 
-pytestmark = pytest.mark.skipif(
-    NODE_JS is None,
-    reason=f"no OAuth server: npm install --prefix {INSTALL_DIR.name} oidc-provider in build/tools",
-)
+pytestmark = [
+    pytest.mark.shard("access"),
+    pytest.mark.skipif(
+        NODE_JS is None,
+        reason=f"no OAuth server: npm install --prefix {INSTALL_DIR.name} oidc-provider in build/tools",
+    ),
+]
 
 
 @dataclass

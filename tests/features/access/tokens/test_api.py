@@ -30,6 +30,8 @@ from tests.transcripts import transcribed
 from tests.unit.api.test_server import raw
 from thaiyyal.client import Client
 
+pytestmark = pytest.mark.shard("access")
+
 JSON_TYPES = ("application/json", "application/problem+json")
 
 

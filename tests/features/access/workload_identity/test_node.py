@@ -28,6 +28,8 @@ from tests.support.rigs.access_broker_rig import access_broker_node, one_step, p
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.shard("access")
+
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):

@@ -15,7 +15,7 @@ from tests.support.rigs.sandbox_rig import needs_sandbox
 from tests.support.servers.postgres import POSTGRES, postgres
 from tests.support.servers.vault_server import VAULT, vault
 
-pytestmark = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="make soak")
+pytestmark = [pytest.mark.shard("access"), pytest.mark.needs("vault"), pytest.mark.slow]
 
 ANY_NAME = 'permit (principal, action == Action::"identity", resource);\n'
 

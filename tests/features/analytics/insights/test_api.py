@@ -18,7 +18,7 @@ from tests.support.nodes.node_process import node
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = [pytest.mark.shard("analytics"), pytest.mark.smoke, pytest.mark.timeout(120)]
 
 ORDER = {
     "language": 2,

@@ -21,6 +21,8 @@ from tests.features.analytics.store.ingester_rig import DAY_S, voter
 from tests.transcripts import transcribed
 from tests.unit.coordinator.storage.test_history_copy import copy_all, known
 
+pytestmark = pytest.mark.also_in("old-sqlite")
+
 
 def flip(path):
     content = bytearray(path.read_bytes())

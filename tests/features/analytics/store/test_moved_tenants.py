@@ -1,7 +1,11 @@
 """The rows of a tenant that moves between partitions are in the tables exactly once."""
 
+import pytest
+
 from node.features.analytics.store import jobs
 from tests.features.analytics.store.ingester_rig import voter
+
+pytestmark = pytest.mark.also_in("old-sqlite")
 
 
 async def test_only_executions_that_did_not_come_with_the_history_are_added(tmp_path):

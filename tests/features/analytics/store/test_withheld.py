@@ -20,6 +20,8 @@ from tests.support.rigs.classification_rig import step
 from tests.unit.coordinator.storage.test_history_copy import PLAN
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.shard("privacy")
+
 TABLES_OF_0_22 = (EXECUTIONS._replace(columns=EXECUTIONS.columns[:-2]), *TABLES[1:])
 PRICE = step("price", "expression", expression="100 / inputs.amount") | {
     "policy": {"on_exhausted": "dead_letter"}

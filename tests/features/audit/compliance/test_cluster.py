@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -16,8 +15,9 @@ from tests.transcripts import transcribed
 from thaiyyal.errors import ApiError
 
 pytestmark = [
+    pytest.mark.shard("audit"),
     pytest.mark.timeout(300),
-    pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with --soak"),
+    pytest.mark.slow,
 ]
 
 

@@ -22,6 +22,8 @@ from tests.support.rigs.approvals_rig import approvals_node, request_as, token
 from tests.support.rigs.classified_data import flow, step
 from tests.waiting import until
 
+pytestmark = pytest.mark.shard("audit")
+
 RULE = """
 @id("interventions") @agree("1 of group:finance") @urgent("1m")
 forbid (principal, action == Action::"executions:operate", resource) when { context.intervention };

@@ -27,7 +27,7 @@ from tests.features.audit.compliance.quarter import DAYS, HOSTILE, plain
 from tests.support.rigs.classified_data import Refused
 from tests.transcripts import transcribed
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.shard("audit"), pytest.mark.timeout(180)]
 
 TRESTLE = Path(__file__).resolve().parents[4] / "build/tools/trestle/bin/python"
 OFFICE = shutil.which("soffice")
@@ -259,7 +259,7 @@ def test_trestle_accepts_the_assessment_results(write, tmp_path, standard):
     assert (done.returncode, done.stdout[:6], done.stderr) == (0, "VALID:", ""), done.stdout
 
 
-@pytest.mark.skipif(not SOAK, reason="with --soak")
+@pytest.mark.slow
 @pytest.mark.skipif(OFFICE is None, reason="no LibreOffice: apt-get install libreoffice-calc-nogui")
 @pytest.mark.parametrize("separator", [",", ";"])
 def test_a_spreadsheet_evaluates_no_formula_from_a_csv_file(write, tmp_path, separator):

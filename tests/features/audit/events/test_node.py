@@ -7,10 +7,14 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.support.nodes.node_process import NodeProcess
 from tests.waiting import eventually
+
+pytestmark = pytest.mark.shard("audit")
 
 
 def records(process: EmbeddedNode | NodeProcess, action: str, count: int = 1) -> list[dict[str, Any]]:

@@ -203,9 +203,8 @@ def test_a_process_that_dies_is_an_error_and_no_verdict() -> None:
         list(parallel_map(os._exit, [1, 1], 2))
 
 
-@pytest.mark.skipif(
-    not (WEED and os.environ.get("THAIYYAL_SOAK")), reason="needs SeaweedFS: `make soak` runs it"
-)
+@pytest.mark.slow
+@pytest.mark.skipif(not WEED, reason="needs SeaweedFS")
 def test_a_bucket_is_verified_like_a_directory(
     verify: Verify, stamper: TimeAuthority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

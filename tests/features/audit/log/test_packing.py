@@ -28,6 +28,8 @@ from node.supervision.helper_process import HelperProcess
 from tests.features.audit.log.voters_rig import HOUR_S, voters
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.shard("audit")
+
 COUNT = segment_writer.IN_THREAD_RECORDS_MAX + 5
 TEXTS = [
     b'{"number":%d,"at":%d,"tenant":"t","who":"w%d","action":"a","target":"k%d"}' % (n, n, n % 7, n % 5000)

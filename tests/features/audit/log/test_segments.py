@@ -39,6 +39,8 @@ from tests.support.rigs.forwarding_rig import engine_of
 from tests.support.system.small_disk import fill, mounted
 from tests.transcripts import transcribed
 
+pytestmark = [pytest.mark.shard("audit"), pytest.mark.also_in("old-sqlite")]
+
 WHO = ("local:ann", "token:9 (payroll-admin)", 'jwt:"o\\neil"', "jwt:änne", "node:a")
 TARGETS = ("", "gpu", "a/b", 'say "target":"gpu"', "ü")
 

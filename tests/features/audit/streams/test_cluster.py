@@ -17,7 +17,11 @@ from tests.support.nodes.node_process import node
 from tests.waiting import eventually
 from thaiyyal.client import ClientError
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.skipif(not HAS_RSYSLOG, reason=NO_RSYSLOG)]
+pytestmark = [
+    pytest.mark.shard("audit-streams"),
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(not HAS_RSYSLOG, reason=NO_RSYSLOG),
+]
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 
 
@@ -97,7 +101,7 @@ def test_both_receivers_get_every_record_despite_kills_of_the_leader_and_receive
             assert len(client.audit.list(action="auditStreamDown")[0]) == 2
 
 
-@pytest.mark.skipif(not SOAK, reason="long run: set THAIYYAL_SOAK=1")
+@pytest.mark.slow
 @pytest.mark.parametrize("has_archive", [True, False])
 def test_a_backlog_evicted_from_disk_comes_from_the_archive_or_is_reported_as_lost(tmp_path, has_archive):
     (tmp_path / "archive").mkdir()

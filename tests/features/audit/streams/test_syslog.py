@@ -15,7 +15,11 @@ from tests.features.audit.streams.receivers import HAS_RSYSLOG, NO_RSYSLOG, rsys
 from tests.features.audit.streams.rig import leading
 from tests.transcripts import transcribed
 
-pytestmark = pytest.mark.skipif(not HAS_RSYSLOG, reason=NO_RSYSLOG)
+pytestmark = [
+    pytest.mark.shard("audit-streams"),
+    pytest.mark.needs("rsyslog"),
+    pytest.mark.skipif(not HAS_RSYSLOG, reason=NO_RSYSLOG),
+]
 
 
 async def put(leader, server, papers):

@@ -21,6 +21,8 @@ from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.cluster_rig import Rig
 from tests.waiting import until
 
+pytestmark = pytest.mark.shard("membership")
+
 
 async def call(served: Served, method: str, path: str, body: Any = None) -> tuple[int, Any]:
     async with served.http.request(method, path, json=body) as response:

@@ -30,7 +30,7 @@ from tests.unit.debugging.bundles.walkthrough import step_through
 from tests.waiting import eventually
 from thaiyyal import SyncClient
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("debugging"), pytest.mark.timeout(300)]
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 ORDER = flow(

@@ -24,6 +24,8 @@ from tests.support.rigs.classification_rig import step
 from tests.support.rigs.language_v2_rig import LanguageV2Rig, v2
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.shard("debugging")
+
 SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
 WAITS = {
     "nodes": [step("a", "wait_signal", name="a"), step("b", "wait_signal", name="b")],

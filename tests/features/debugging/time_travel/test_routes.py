@@ -17,7 +17,7 @@ from tests.support.rigs.classified_data import Person, Refused, flow, node_optio
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.shard("debugging"), pytest.mark.timeout(240)]
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 ANN, IBAN = "xyzzy-73915@example.org", "DE89370400440532013000"
@@ -210,7 +210,7 @@ def test_a_classified_value_is_shown_only_to_authorized_readers_and_never_after_
     assert not re.search("xyzzy|de8937", everything(admin))
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="it waits for every voter to scrub its files")
+@pytest.mark.slow
 def test_a_value_that_is_encrypted_later_is_not_served_from_the_process_cache(cluster):
     admin = Person(cluster.leader())
     viewer = viewer_of(cluster, admin)

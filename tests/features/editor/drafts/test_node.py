@@ -18,7 +18,7 @@ from tests.support.nodes.embedded_node import run_cli
 from tests.support.nodes.node_process import NodeProcess, node
 from tests.transcripts import transcribed
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = [pytest.mark.shard("node"), pytest.mark.smoke, pytest.mark.timeout(120)]
 
 NEW = {"workflow": {"name": "Refunds", "nodes": [{"id": "a"}, 7]}}
 

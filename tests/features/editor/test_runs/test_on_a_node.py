@@ -6,11 +6,15 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.features.editor.test_runs.builders import build_workflow, post, problems
 from tests.features.editor.test_runs.conftest import EditorClient
 from tests.support.nodes.embedded_node import run_cli
 from tests.support.servers.ledger import Behaviour, Ledger
 from tests.transcripts import transcribed
+
+pytestmark = pytest.mark.shard("cluster")
 
 GET = ("http", {"url": "http://127.0.0.1:1/"})
 """A step that never runs: its result is either pinned or reported as missing."""

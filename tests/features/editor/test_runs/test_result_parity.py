@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
+import pytest
+
 from node.coordinator.engine import ExecutionView
 from node.features.editor.test_runs.planning.context import ResolutionContext
 from node.features.editor.test_runs.planning.derive import derive_test_run
@@ -25,6 +27,8 @@ from node.language.values import from_json
 from tests.conformance.cases import load_family
 from tests.support.rigs.language_v2_rig import LanguageV2Rig, v2
 from tests.unit.docs.test_language import _MARKER, SNIPPETS
+
+pytestmark = pytest.mark.shard("long-features")
 
 _OUTSIDE = (
     "http",

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.samples.planted_faults import FAULTS, definition, drive_to_completion, planted
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.shard("debugging"), pytest.mark.timeout(900)]
 
 EVERY = 1 if os.environ.get("THAIYYAL_SOAK") else 11
 _ID = re.compile(r"[0-9a-f]{26}")

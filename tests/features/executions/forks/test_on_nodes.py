@@ -1,7 +1,6 @@
 """Tests forks from events with node failures, Python steps, and data that is later encrypted or erased."""
 
 import json
-import os
 
 import pytest
 
@@ -14,10 +13,9 @@ from tests.support.samples.wheels import make_wheel
 from tests.waiting import eventually
 
 pytestmark = [
+    pytest.mark.shard("debugging"),
     pytest.mark.timeout(300),
-    pytest.mark.skipif(
-        not os.environ.get("THAIYYAL_SOAK"), reason="four nodes, 3,000 rounds: THAIYYAL_SOAK=1"
-    ),
+    pytest.mark.slow,
 ]
 
 

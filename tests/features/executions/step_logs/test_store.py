@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from node.features.executions.step_logs.lines import REFUSALS_SUFFIX, StepLine, StepLogReadRequest
 from node.features.executions.step_logs.store import LINE_BYTES, StepLogSettings, StepLogStore
 from tests.transcripts import transcribed
+
+pytestmark = pytest.mark.also_in("old-sqlite")
 
 
 def line(number: int, text: str = "hello", *, execution: str = "e1", node: str = "a") -> StepLine:

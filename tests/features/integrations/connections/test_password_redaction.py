@@ -6,12 +6,16 @@ import base64
 import json
 from urllib.error import HTTPError
 
+import pytest
+
 from tests.features.integrations.connections.rig import cli, key_file
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.nodes.node_process import run_cli
 from tests.support.rigs.access_broker_rig import one_step, run
 from tests.support.samples.wheels import make_wheel
 from tests.waiting import eventually
+
+pytestmark = pytest.mark.shard("access")
 
 CORE = "Zq7vK2xw9Lm4"  # Unchanged by URL, JSON and Python escaping.
 PASSWORD = f"p@ss {CORE}/ö&\"'\\+%"

@@ -32,6 +32,8 @@ from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import dispatch_only_to, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
 
+pytestmark = pytest.mark.shard("optimizer")
+
 approx = pytest.approx
 TWO = chain(2, level=2)
 ONE = make_plan([Seg(effect="read")], name="one")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from datetime import datetime
 
@@ -17,8 +16,7 @@ from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 from thaiyyal.client import Start
 
-pytestmark = pytest.mark.timeout(300)
-in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1")
+pytestmark = [pytest.mark.shard("optimizer"), pytest.mark.timeout(300)]
 PATIENT = {"attempts_max": 100, "total_max_s": 60.0, "delay_max_s": 0.5}
 LOAD = "--load", "benchmarks.optimizer.ends_steps"
 RESTS = ends.flow(
@@ -67,7 +65,7 @@ def test_the_api_client_graphql_and_cli_report_an_eta(tmp_path):
         assert "expected_end" not in client.get(started.id).raw
 
 
-@in_soak
+@pytest.mark.slow
 def test_hedging_uses_recorded_durations_after_the_leader_is_killed(tmp_path):
     options = "--slots", "1", "--allow-http", "--allow-localhost"
     with ledger() as sink, running_cluster(tmp_path, voters=3, options=options) as cluster:
@@ -90,7 +88,7 @@ def test_hedging_uses_recorded_durations_after_the_leader_is_killed(tmp_path):
         assert (slow.status, len(requests(number))) == ("completed", 2)
 
 
-@in_soak
+@pytest.mark.slow
 def test_a_drain_has_an_eta_and_every_node_reports_execution_etas(tmp_path):
     work = ends.flow(ends.call("work", 1, {"queue": "far"}, spread=0.2))
     with running_cluster(tmp_path, voters=1, options=("--slots", "1", *LOAD, "--queues", "far")) as cluster:

@@ -24,7 +24,7 @@ IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 RECORDED = range(600)
 LATER = range(600, 700)
 
-pytestmark = pytest.mark.timeout(3000 if IS_SOAK else 300)
+pytestmark = [pytest.mark.shard("long-features"), pytest.mark.timeout(3000 if IS_SOAK else 300)]
 
 
 def results(payload, numbers):

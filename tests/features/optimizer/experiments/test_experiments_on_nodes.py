@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import time
 from collections import Counter
 
@@ -15,8 +14,7 @@ from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.waiting import eventually
 from thaiyyal.client import Start
 
-pytestmark = pytest.mark.timeout(600)
-soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="it waits for timeouts and elections")
+pytestmark = [pytest.mark.shard("optimizer"), pytest.mark.timeout(600)]
 
 OPTIONS = ("--slots", "1", "--load", "tests.features.optimizer.tried_steps")
 RETRY = {"max_attempts": 3, "initial_interval_s": 0.001, "max_interval_s": 0.001}
@@ -96,7 +94,7 @@ def test_a_good_change_reaches_100_percent_and_a_bad_one_is_rolled_back_in_the_f
     ]
 
 
-@soak
+@pytest.mark.slow
 def test_a_change_that_is_only_slower_is_rolled_back_in_the_first_stage(served):
     with served.client() as client:
         client.register_workflow(ORDER, workflow_id="slower")
@@ -113,7 +111,7 @@ def test_a_change_that_is_only_slower_is_rolled_back_in_the_first_stage(served):
         assert client.releases.labels("slower").release.new.bad == 0, "the judge of releases has seen nothing"
 
 
-@soak
+@pytest.mark.slow
 def test_auto_mode_starts_a_release_for_a_new_suggestion(served):
     with served.client() as client:
         client.register_workflow(ORDER, workflow_id="alone")
@@ -125,7 +123,7 @@ def test_auto_mode_starts_a_release_for_a_new_suggestion(served):
         assert (release.share, release.reason.startswith("auto: suggestion 1")) == (5, True)
 
 
-@soak
+@pytest.mark.slow
 def test_a_pipeline_applies_its_folder_while_a_suggestion_is_tried(served, tmp_path):
     def cli(*words):
         done = run_cli(*words, str(tmp_path), node=served)
@@ -147,7 +145,7 @@ def test_a_pipeline_applies_its_folder_while_a_suggestion_is_tried(served, tmp_p
         cli("plan", "--check")
 
 
-@soak
+@pytest.mark.slow
 def test_an_experiment_survives_a_killed_leader_in_every_stage(tmp_path):
     with running_cluster(tmp_path, options=OPTIONS) as cluster, cluster.client() as client:
 

@@ -7,7 +7,6 @@ print the predicted and measured values.
 from __future__ import annotations
 
 import json
-import os
 
 import pytest
 
@@ -18,9 +17,8 @@ from tests.support.nodes.cluster_process import Cluster
 from thaiyyal.client import Start
 
 pytestmark = [
-    pytest.mark.skipif(
-        not os.environ.get("THAIYYAL_SOAK"), reason="some hundred executions, one after the other"
-    ),
+    pytest.mark.shard("optimizer-rules"),
+    pytest.mark.slow,
     pytest.mark.timeout(600),
 ]
 

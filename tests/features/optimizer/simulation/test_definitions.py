@@ -30,6 +30,8 @@ from tests.seeds import some
 from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.shard("long-features")
+
 
 def likely(outcome):
     assert outcome.prediction is not None, outcome.text

@@ -14,6 +14,8 @@ from tests.support.nodes.cluster_process import running_cluster
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
 
+pytestmark = [pytest.mark.shard("optimizer"), pytest.mark.smoke]
+
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 
 

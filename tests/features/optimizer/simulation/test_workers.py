@@ -32,6 +32,8 @@ from tests.features.optimizer.simulation.rig import (
 )
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.shard("long-features")
+
 WORK = flow(task("work"))
 
 

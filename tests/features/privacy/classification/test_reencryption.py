@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -22,9 +21,8 @@ from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.shard("privacy"), pytest.mark.timeout(240)]
 
-IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 WHO = "xyzzy73915@example.org"
 ECHO = step("echo", "expression", expression="inputs.who")
 
@@ -284,7 +282,7 @@ def test_a_concurrent_retry_is_not_lost(served: EmbeddedNode, tmp_path: Path) ->
     assert {viewer("GET", f"/v1/executions/{id}")["final_output"] for id in ids} == {"[health]"}
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="three nodes; test_rewritten.py has the same of the stores")
+@pytest.mark.slow
 def test_reencryption_survives_a_killed_leader_that_recovers_from_a_snapshot(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "c", options=options(tmp_path)) as cluster:
         leader = cluster.leader()

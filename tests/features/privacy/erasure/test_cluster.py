@@ -25,7 +25,7 @@ from tests.support.nodes.cluster_process import running_cluster
 from tests.support.rigs.classified_data import Person, flow, node_options, step
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.shard("privacy"), pytest.mark.timeout(300)]
 
 IS_LONG = bool(os.environ.get("THAIYYAL_SOAK"))
 ENDED = 1500 if IS_LONG else 5
@@ -139,7 +139,7 @@ def test_an_erasure_survives_the_death_of_its_leader(cluster, moment):
     assert [each["target"] for each in records].count(receipt["id"]) == 1
 
 
-@pytest.mark.skipif(not IS_LONG, reason="make soak")
+@pytest.mark.slow
 def test_neither_a_worker_nor_a_node_that_never_had_the_log_is_waited_for(cluster):
     cluster.wait_formed(voters=3, up=3)
     cluster.add("v3")

@@ -9,7 +9,7 @@ from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classified_data import Person, Refused, flow, node_options, step
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.shard("privacy"), pytest.mark.timeout(180)]
 
 PERSONAL = {"subject": "inputs.email", "inputs": {"email": {"class": "personal"}, "note": {"default": ""}}}
 WAIT, ECHO = step("go", "wait_signal", name="go"), step("echo", "expression", expression="inputs")

@@ -12,6 +12,8 @@ from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classified_data import Person, Refused, node_options, step
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.shard("privacy")
+
 LARGE = 5000  # This many repetitions of a text become a payload.
 OTHER_INPUT = PLAIN | {"inputs": PLAIN["inputs"] | {"card": {"class": "payment", "default": ""}}}
 

@@ -15,7 +15,7 @@ from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
 from tests.support.rigs.classification_rig import options, person, register, run, step
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.shard("privacy"), pytest.mark.timeout(240)]
 
 WHO = {"who": {"type": "string", "class": "personal"}}
 OF_WHO = {"subject": ["inputs.who"], "inputs": WHO}

@@ -17,6 +17,8 @@ from tests.property.language import classified_runs
 from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classified_data import Person, Refused, flow, node_options, step
 
+pytestmark = pytest.mark.shard("privacy")
+
 ANN = "ann-unprotected@example.org"
 ECHO = step("a", "expression", expression="inputs.email")
 PLAIN = flow(ECHO, inputs={"email": {"type": "string"}})

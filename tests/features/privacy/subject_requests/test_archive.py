@@ -24,6 +24,8 @@ from tests.property.language.test_value_round_trip import json_values
 from tests.transcripts import transcribed
 from thaiyyal.client import Client, Unreachable
 
+pytestmark = pytest.mark.also_in("endurance-sizes")
+
 
 @settings(max_examples=50, deadline=None)
 @given(json_values)

@@ -23,6 +23,8 @@ from tests.waiting import eventually
 from thaiyyal import File, SyncClient
 from thaiyyal.client import ApiError, ApprovalRequired
 
+pytestmark = [pytest.mark.shard("privacy"), pytest.mark.smoke]
+
 ANN, BOB = "ann@example.org", "bob@example.org"
 IBAN = "DE89370400440532013000"
 SCAN = os.urandom(50_000)

@@ -20,6 +20,8 @@ from node.language import codec
 from tests.features.triggers.message_triggers.rig import world
 from tests.unit.coordinator.dispatch_rig import stay_running, virtual
 
+pytestmark = pytest.mark.shard("sim-schedules")
+
 SEEDS = range(40 if os.environ.get("THAIYYAL_SOAK") else 2)
 
 

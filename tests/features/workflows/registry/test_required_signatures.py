@@ -21,6 +21,8 @@ from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, requ
 from tests.support.system.ssh_keys import Key
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.also_in("access")
+
 ROOT, ART, FAY = "root admins", "art authors", "fay finance"
 WRITE = 'action == Action::"workflows:write"'
 SIGNED = f'@id("signed") forbid (principal, {WRITE}, resource) unless {{ context.signers.contains("ann") }};'

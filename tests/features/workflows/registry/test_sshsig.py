@@ -20,6 +20,8 @@ from tests.support.system.ssh_keys import NAMESPACE, Key, armored, blob_of, ssh_
 from tests.transcripts import Transcribed, transcribed
 from thaiyyal.api.access.signing import public_key_text, signature_text, signed_fields
 
+pytestmark = pytest.mark.also_in("access")
+
 FILE = b'{\n  "workflow_id": "refund",\n  "nodes": []\n}\n'
 KINDS = {
     "ed25519": ("-t", "ed25519"),

@@ -18,6 +18,8 @@ from tests.unit.coordinator.rig import raise_level
 from tests.waiting import until
 from thaiyyal.client import Start
 
+pytestmark = pytest.mark.shard("access")
+
 ROOT, ART, OTTO, FAY = "root admins", "art authors", "otto operators", "fay finance"
 ORDER = "/v1/workflows/order"
 WRITE = 'action == Action::"workflows:write"'

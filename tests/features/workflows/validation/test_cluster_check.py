@@ -25,6 +25,8 @@ from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError
 from thaiyyal.models import ExecutionFailed
 
+pytestmark = pytest.mark.shard("cluster")
+
 STEP = 'from thaiyyal import step_type\n\n@step_type("{}", effect="read")\ndef step():\n    return 1\n'
 Json = dict[str, Any]
 

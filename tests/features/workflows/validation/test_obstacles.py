@@ -16,6 +16,8 @@ from tests.features.workflows.validation.test_feature_level import TITLED
 from tests.support.samples.package_descriptions import acme, querying
 from tests.transcripts import Transcribed, transcribed
 
+pytestmark = pytest.mark.also_in("workers")
+
 LOCAL_URL = "http://127.0.0.1:1/"
 LOCALHOST_OPTIONS = ("allow_http", "allow_localhost")
 

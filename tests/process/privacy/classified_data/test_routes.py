@@ -22,6 +22,8 @@ from tests.support.rigs.classified_data import flow, step
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.smoke
+
 ANN = "plugh-routes@example.org"
 EMAIL = "{{ inputs.email }}"
 HELLO = step("hello", "expression", expression="inputs.email")

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.process.single_node.language_v2.test_control_flow import cache, finished, step, wait_for, workflow
 from tests.support.nodes.node_process import node
+
+pytestmark = pytest.mark.smoke
 
 
 def test_children_waits_and_shared_state_survive_kill_9(tmp_path: Path) -> None:

@@ -44,6 +44,8 @@ from tests.waiting import until
 from thaiyyal.api.cluster import Cluster, JoinToken, Member
 from thaiyyal.client import Client
 
+pytestmark = pytest.mark.shard("membership")
+
 TOKEN = JoinToken(id="t1", role="any", created_at="", expires_at="", uses_left=1, text="tnj1-a-b")
 
 

@@ -29,6 +29,8 @@ from tests.transcripts import transcribed
 from tests.unit.debugging.bundles.files import changed, eventful
 from thaiyyal.client import ApiError
 
+pytestmark = pytest.mark.shard("debugging")
+
 ID = bundles_rig.ID
 ENDLESS = "range(0, 9999).map(a => sum(range(0, 9999).map(b => sum(range(0, 9999)))))"
 needs_age = pytest.mark.skipif(not shutil.which("age"), reason="age is not installed")

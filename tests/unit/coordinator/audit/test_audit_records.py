@@ -26,6 +26,8 @@ from tests.unit.coordinator.plans import Machine, chain, image, start
 from tests.unit.coordinator.rig import running
 from tests.unit.coordinator.storage.test_history_copy import open_target_stores
 
+pytestmark = pytest.mark.also_in("old-sqlite")
+
 PLAN = chain(1)
 ANN = Caller("token:4f (ann)", "acme", "operator", "token", "10.0.0.7", "r-1")
 

@@ -32,6 +32,8 @@ from tests.patching import patches_for
 from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.plans import Seg, make_plan, put, retrying, spawns, waits
 
+pytestmark = pytest.mark.shard("debugging")
+
 BREAKER = BreakerName("default", "s", "d").id
 
 

@@ -31,6 +31,8 @@ from node.schema.feature_levels import RECORDING_LEVEL
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, done, put, start
 
+pytestmark = pytest.mark.also_in("old-sqlite")
+
 PLAN = chain(1)
 DAY_S = 86_400.0
 

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
+
 from node.coordinator.leader import chunked_scan
 from node.coordinator.operations import TerminateOperation
 from node.coordinator.state.store import history
 from tests.unit.coordinator.plans import chain, done, failed
 from tests.unit.coordinator.rig import running
+
+pytestmark = pytest.mark.also_in("old-sqlite")
 
 ONE = chain(1)
 

@@ -27,6 +27,8 @@ from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig
 from tests.unit.coordinator.test_on_raft import behave, node
 
+pytestmark = [pytest.mark.shard("privacy"), pytest.mark.also_in("old-sqlite")]
+
 ROWS = 100_000 if os.environ.get("THAIYYAL_SOAK") else 5_000
 
 

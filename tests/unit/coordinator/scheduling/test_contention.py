@@ -24,6 +24,8 @@ from tests.unit.coordinator.scheduling.test_resource_allocator import NODE
 from tests.unit.coordinator.scheduling.test_tenant_shares import shares
 from tests.unit.coordinator.timed_rig import Node, Step, play, size
 
+pytestmark = pytest.mark.shard("failover")
+
 
 @pytest.mark.parametrize("kept", ["node", "quota"])
 @pytest.mark.parametrize("how", ["terminated", "overdue"])

@@ -38,6 +38,8 @@ from tests.unit.coordinator.plans import Machine, chain, done, image, waits
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, Rig, member_up, running
 from tests.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.shard("failover")
+
 PLAN = chain(1)
 WAIT = chain(1, effect="wait")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import os
 import socket
 import stat
 from collections.abc import Iterator
@@ -28,7 +27,8 @@ from tests.support.rigs.dap_rig import (
 )
 from tests.transcripts import transcribed
 
-SOAK = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="long run: set THAIYYAL_SOAK=1")
+pytestmark = pytest.mark.shard("debugging")
+
 CONFIG = {"bundle": "incident.tnx", "workflow": "order.json", "load": "mysteps", "stopOnEntry": True}
 
 
@@ -144,7 +144,7 @@ def sends(number):
 """
 
 
-@SOAK
+@pytest.mark.slow
 def test_only_pure_functions_are_stepped_into_and_they_reach_no_network(e: Editor, tmp_path: Path) -> None:
     steps = [
         computing("a", "1"),

@@ -21,6 +21,8 @@ from tests.features.workflows.migrations.test_random_workflows import (
 from tests.unit.coordinator.debugging.test_recording import run_random_history
 from tests.unit.debugging.time_travel.scenario import CachingReader, Scenario, ScriptedHttp, plain
 
+pytestmark = pytest.mark.shard("debugging")
+
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 STATUSES_BY_EVENT = {
     "step_started": {"running"},
