@@ -23,7 +23,7 @@ from typing import Any
 from node.language.expressions import EvalContext, evaluate_condition, evaluate_value
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from node.language.runtime.executor import run_local
+from tests.support.step_driver import run_local
 
 rounds = 5  # the best round counts, because the others include background noise
 LOAD_AND_RUN_AIM, CACHED_RUN_AIM = 6.0, 3.0

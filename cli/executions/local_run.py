@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -25,15 +25,13 @@ from cli.ui.output import abbreviate_list, meters_text, note
 from cli.ui.wait_notices import waiting_for
 from cli.workflows.findings import SourceFile
 from node.api.ids import new_execution_id
-from node.api.responses.render import execution_json, time_text, to_json_data
+from node.api.responses.render import execution_json
 from node.coordinator.clock import SystemClock
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.inprocess import InProcessEngine
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.state.executions.duration import duration_s
 from node.coordinator.state.executions.execution import Stage
-from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid
@@ -48,17 +46,17 @@ from node.language.loading.source import read_source
 from node.language.messages import SegmentResult, Task
 from node.language.packages.pins import PACKAGE_STEP_HINT, package_step_hint
 from node.language.plan import Plan, compile_plan
-from node.language.runtime.executor import LocalRunResult, run_local_async, run_segment, run_segment_now
+from node.language.runtime.executor import run_segment, run_segment_now
 from node.language.steps.base import Services, Settings, StepType
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json
-from node.worker.data_protection.task_access import TaskAccess, failed_by_redaction
+from node.worker.data_protection.task_access import failed_by_redaction
 from node.worker.http_steps.client import AiohttpClient
 from node.worker.http_steps.proxies import Proxies
 from node.worker.python_steps.user_steps import StepTypesInvalid, current_attempt, load_step_types
 from thaiyyal import files
 from thaiyyal.contract.meters import add_metered
-from thaiyyal.models import Execution, ExecutionError, parse_execution
+from thaiyyal.models import Execution, parse_execution
 from thaiyyal.step_types import StepFailed
 
 _NO_PACKAGES = "A local run has only the bundled integrations. For other packages, run without --local."
@@ -116,34 +114,29 @@ def run_locally(
     except LoadError as error:
         raise _load_error(origin, error) from None
     check_plan(origin, plan)
-    run: Callable[[Services, LocalAccess, _Metered, LocalWorkers], Coroutine[Any, Any, Execution]]
     connection_types = {existing_connection_type(definition, step) for step in definition.steps} - {""}
     called = {
         each.pin: each.description for each in map(bundled.for_connection_type, connection_types) if each
     }
-    if definition.language_version == 1 and not definition.packages and not connection_types:
-        run = partial(_run_v1, definition, inputs)
-    else:
-        try:
-            compiled = language_compiler({**V1_STEP_TYPES, **user_types}, settings)(text.encode(), packages)
-            values = None if not inputs else codec.encode(from_json(dict(inputs), from_caller=True))
-            bound = compiled.bind(values) if compiled.bind is not None else values
-        except RequestInvalid as error:
-            hint = (
-                input_options_hint((found.path for found in error.problems), text)
-                if error.detail_code == "inputs_invalid"
-                else ""
-            )
-            problems = [(found.path, found.message) for found in error.problems]
-            raise _invalid_workflow_error(error.message, problems, hint) from None
-        if any(segment.policy is not None and segment.policy.resources for segment in plan.segments):
-            note("A local run does not reserve or enforce the `resources` of a step. Only a node does.")
-        if (
-            compiled.python_steps or definition.packages
-        ):  # Ignore what nodes must have, because every step runs here.
-            control = structs.replace(plan.control(), packages=())
-            compiled = replace(compiled, control=control, control_bytes=encode(control))
-        run = partial(_run_v2, compiled, plan, bound)
+    try:
+        compiled = language_compiler({**V1_STEP_TYPES, **user_types}, settings)(text.encode(), packages)
+        values = None if not inputs else codec.encode(from_json(dict(inputs), from_caller=True))
+        bound = compiled.bind(values) if compiled.bind is not None else values
+    except RequestInvalid as error:
+        hint = (
+            input_options_hint((found.path for found in error.problems), text)
+            if error.detail_code == "inputs_invalid"
+            else ""
+        )
+        problems = [(found.path, found.message) for found in error.problems]
+        raise _invalid_workflow_error(error.message, problems, hint) from None
+    if any(segment.policy is not None and segment.policy.resources for segment in plan.segments):
+        note("A local run does not reserve or enforce the `resources` of a step. Only a node does.")
+    if (
+        compiled.python_steps or definition.packages
+    ):  # Ignore what nodes must have, because every step runs here.
+        control = structs.replace(plan.control(), packages=())
+        compiled = replace(compiled, control=control, control_bytes=encode(control))
     access = LocalAccess(project, settings)
 
     async def run_with_services(folders: Mapping[str, Path]) -> Execution:
@@ -161,7 +154,7 @@ def run_locally(
             async with LocalWorkers(
                 plan, {**packages, **called}, folders, access, pool_settings, metered.append
             ) as workers:
-                return await run(services, access, metered, workers)
+                return await _run(compiled, plan, bound, services, access, metered, workers)
         finally:
             await client.close()
 
@@ -210,7 +203,7 @@ def _secrets_of(definition: Definition, access: LocalAccess) -> dict[str, str]:
     return secrets
 
 
-async def _run_v2(
+async def _run(
     compiled: CompiledDefinition,
     plan: Plan,
     inputs: bytes | None,
@@ -260,30 +253,6 @@ def _open_steps(state: State) -> str:
     return abbreviate_list(dict.fromkeys(found))
 
 
-async def _run_v1(
-    definition: Definition,
-    inputs: Mapping[str, Any] | None,
-    services: Services,
-    access: LocalAccess,
-    metered: _Metered,
-    workers: LocalWorkers,
-) -> Execution:
-    execution_id = new_execution_id()
-    current_attempt.set(_LocalAttempt(_whole_task(execution_id), metered, access))
-    started = datetime.now(UTC).timestamp()
-    values = (
-        None
-        if inputs is None
-        else {name: from_json(value, from_caller=True) for name, value in inputs.items()}
-    )
-    with waiting_for("the steps of the workflow, which run in this process"):
-        result = await run_local_async(definition, values, services, execution_id=execution_id)
-    if result.stage == "load" and result.error is not None:
-        raise _invalid_workflow_error(result.error.message, [])
-    _print_metered(metered)
-    return _execution(result, started, access.redaction, steps_total=len(definition.steps))
-
-
 def begin_attempt(task: Task) -> None:
     """Provide `ctx` to the Python steps of a task. They get no secrets, and their metered usage is discarded."""
     current_attempt.set(_LocalAttempt(task, []))
@@ -300,58 +269,6 @@ def _invalid_workflow_error(text: str, problems: list[tuple[str, str]], hint: st
     return exits.Stop("\n".join([text, *lines, *([hint] if hint else [])]), exits.NOT_OK)
 
 
-def _execution(
-    result: LocalRunResult, started: float, redaction: TaskAccess, *, steps_total: int
-) -> Execution:
-    """Convert a local result to the `Execution` that the API would return."""
-    error = result.error
-    raw: dict[str, Any] = {
-        "id": result.execution_id,
-        "workflow_id": result.workflow_id,
-        "workflow_version": None,
-        "status": "completed" if error is None else "failed",
-        "node_results": {name: _json(value, redaction) for name, value in result.node_results.items()},
-        "final_output": _json(result.final_output, redaction),
-        "error": None
-        if error is None
-        else {"code": error.code, "message": redaction.redacted(error.message), "node": error.node},
-        "created_at": time_text(started),
-        "started_at": time_text(started),
-        "finished_at": time_text(finished := datetime.now(UTC).timestamp()),
-        "duration_s": duration_s(started, finished),
-        "priority": 5,
-        "tags": {},
-        "steps_total": steps_total,
-        "steps_done": len(result.node_results),
-    }
-    return Execution(**{**raw, "error": None if error is None else ExecutionError(**raw["error"])}, raw=raw)
-
-
-def _json(value: Any, redaction: TaskAccess) -> Any:
-    if redaction.has_secrets:
-        value = codec.decode(redaction.redacted_value(codec.encode(value)))
-    return files.from_json(msgspec_json.encode(to_json_data(value)))
-
-
-def _whole_task(execution_id: str) -> Task:
-    """Return a placeholder task for a whole version 1 workflow, which runs in a single pass."""
-    return Task(
-        execution_id=execution_id,
-        segment=0,
-        path=(),
-        attempt=1,
-        plan_hash=b"",
-        inputs={},
-        state=None,
-        context=None,
-        item=None,
-        resume=None,
-        idempotency_key=execution_id,
-        deadline_s=None,
-        level=LEVEL,
-    )
-
-
 class _LocalAttempt:
     """The attempt context of a local run. Step logs go to standard error."""
 
@@ -366,7 +283,7 @@ class _LocalAttempt:
         self._has_secrets = access is not None
         self._access = access or LocalAccess(None, Settings())
         self._metered = metered
-        self._by_step: dict[str, dict[str, float]] = {}  # In version 1, one object serves all steps.
+        self._by_step: dict[str, dict[str, float]] = {}
 
     def ask(self, step: str, what: str, thing: str) -> Any:
         raise StepFailed(needs_node_message(what, thing), code="needs_node", retryable=False)

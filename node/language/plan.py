@@ -171,11 +171,6 @@ class Plan:
         )
 
     @cached_property
-    def needs_loop(self) -> bool:
-        """Return whether running the whole plan needs an event loop."""
-        return bool(self.async_segments) or any(segment.effect == "wait" for segment in self.segments)
-
-    @cached_property
     def classification(self) -> WorkflowClassification | None:
         """Return the classification that results from `class` and `subject`, or None if nothing is classified."""
         return compute_classification(self)

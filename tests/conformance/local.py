@@ -14,7 +14,7 @@ from node.language.durations import format_duration
 from node.language.loading.loader import load
 from node.language.messages import ControlPlan, SegmentResult, StepError, Task
 from node.language.plan import Plan, compile_plan
-from node.language.runtime.executor import run_local_async, run_segment
+from node.language.runtime.executor import run_segment
 from node.language.steps.base import Services, Settings
 from node.language.values import Value, to_json
 from node.worker.http_steps.client import AiohttpClient
@@ -22,6 +22,7 @@ from tests.conformance.cases import Case
 from tests.conformance.compare import Outcome
 from tests.conformance.exceptions import check
 from tests.conformance.server import RouteServer
+from tests.support.step_driver import run_local_async
 
 WAYS = ("steps", "segments")
 

@@ -10,11 +10,11 @@ from node.features.debugging.replay.requests import build_step_request
 from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from node.language.runtime.executor import run_local_async
 from node.language.steps import uris
 from node.language.steps.base import HttpFailed, HttpResponse, Services, Settings
 from node.language.steps.registry import V1_STEP_TYPES
 from tests.conformance.cases import FAMILIES, fill_in, load_family, missing_reason
+from tests.support.step_driver import run_local_async
 
 SERVER = "http://127.0.0.1:8123"  # Nothing connects to it, because responses come from the route table.
 REDIRECTS = (301, 302, 303, 307, 308)

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 from node.language.definition import Definition, LoadError
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from node.language.runtime.executor import run_local
 from node.language.steps.base import Services
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import to_json
+from tests.support.step_driver import run_local
 
 pytestmark = pytest.mark.shard("long-properties")
 

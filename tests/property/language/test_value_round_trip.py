@@ -12,8 +12,8 @@ from msgspec import json as msgspec_json
 from node.api.responses.render import value_json
 from node.language import codec
 from node.language.loading.loader import load
-from node.language.runtime.executor import run_local
 from node.language.values import Bytes, from_json, to_json
+from tests.support.step_driver import run_local
 
 PASSES = load(
     {

@@ -15,7 +15,6 @@ from node.language.errors import WorkflowError
 from node.language.loading.loader import load
 from node.language.loading.source import read_source
 from node.language.plan import compile_plan
-from node.language.runtime.executor import run_local
 from node.language.steps.base import StepType
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import compile_expression
@@ -23,6 +22,7 @@ from node.language.v2.expressions.scope import ExpressionScope
 from node.language.v2.step_types import SHAPES
 from node.language.values import from_json, to_json
 from tests.support.rigs.language_v2_rig import output, v2
+from tests.support.step_driver import run_local
 from tests.unit.docs.tables import DOCS, PAGES, REFERENCE, TABLES, renewed
 
 TEXT = "\n".join(page.read_text() for page in PAGES)

@@ -13,10 +13,10 @@ from node.language import codec
 from node.language.definition import ValidationIssue
 from node.language.inputs import describe_mismatch, read_field
 from node.language.loading.loader import load
-from node.language.runtime.executor import run_local
 from node.language.values import from_json
 from node.values.input_binding import bind_opaque_inputs
 from node.values.references import PayloadReference, object_of
+from tests.support.step_driver import run_local
 from tests.transcripts import Transcribed, transcribed
 
 SIZES = {"type": "string", "choices": ["S", "M"]}

@@ -18,9 +18,10 @@ from node.language.graph import CYCLE_TEXT, GraphInvalid, check_graph, is_satisf
 from node.language.loading.loader import load
 from node.language.messages import Task
 from node.language.plan import Plan, compile_plan
-from node.language.runtime.executor import run_local, run_local_async, run_segment, run_segment_now
+from node.language.runtime.executor import run_segment, run_segment_now
 from node.language.steps.base import RunState, Services, Settings, StepType, Suspend
 from node.language.steps.registry import V1_STEP_TYPES
+from tests.support.step_driver import run_local, run_local_async
 from tests.transcripts import transcribed
 
 

@@ -10,12 +10,12 @@ import pytest
 from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from node.language.runtime.executor import run_local
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.lint.fields import _FIELD_PRECEDENCE
 from node.language.v2.step_types import SHAPES
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
 from tests.support.findings import findings_of
+from tests.support.step_driver import run_local
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.language.v2.step_runs import run_step
 

@@ -30,13 +30,13 @@ from node.language.packages.schema_validation import validate_against_schema
 from node.language.packages.steps import step_types_of
 from node.language.plan import compile_plan
 from node.language.policies.node_labels import placeholder_step_type
-from node.language.runtime.executor import LocalRunResult, run_local
 from node.language.schema import with_custom_types, workflow_schema
 from node.language.steps.base import Services, Step
 from node.language.steps.registry import V1_STEP_TYPES
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.python_steps.user_steps import adapt
 from tests.support.samples.package_descriptions import acme, one_step, query, querying
+from tests.support.step_driver import LocalRunResult, run_local
 from tests.transcripts import Transcribed, transcribed
 from thaiyyal.contract.fields import Code
 from thaiyyal.contract.introspection import describe_step

@@ -12,8 +12,8 @@ from node.language.inputs import InputsInvalid, bind_inputs
 from node.language.loading.loader import load
 from node.language.messages import RetryPolicy
 from node.language.policies.policy import PolicyInvalid, parse_policy
-from node.language.runtime.executor import run_local
 from node.language.values import from_json
+from tests.support.step_driver import run_local
 from tests.transcripts import transcribed
 
 

@@ -9,8 +9,8 @@ import pytest
 from node.coordinator.payload_validation import check_payload
 from node.language.definition import LoadError
 from node.language.loading.loader import load
-from node.language.runtime.executor import run_local
 from node.language.steps.base import StepFailed
+from tests.support.step_driver import run_local
 from tests.transcripts import transcribed
 from tests.unit.language.v2.step_runs import run_step
 

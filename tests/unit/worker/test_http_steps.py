@@ -13,10 +13,10 @@ from aiohttp import web
 
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from node.language.runtime.executor import LocalRunResult, run_local_async
 from node.language.steps.base import Services, Settings
 from node.language.values import from_json, to_json
 from node.worker.http_steps.client import AiohttpClient
+from tests.support.step_driver import LocalRunResult, run_local_async
 
 PNG = bytes.fromhex("89504e470d0a1a0a0000000d49484452") + bytes(range(256))
 SENT: dict[str, str] = {}

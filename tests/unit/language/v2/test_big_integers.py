@@ -11,13 +11,13 @@ import pytest
 from node.api.responses.render import value_json
 from node.language import codec
 from node.language.loading.loader import load
-from node.language.runtime.executor import run_local, run_local_async
 from node.language.steps.base import HttpRequest, HttpResponse, Services, Settings, StepFailed
 from node.language.steps.json_text import decode_whole
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.operators import json_text
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, emulate_release_0_1
 from node.language.values import from_json, to_json
+from tests.support.step_driver import run_local, run_local_async
 from tests.transcripts import transcribed
 from tests.unit.language.v2.step_runs import run_step
 

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from node.language.runtime.executor import run_local_async
 from node.language.steps.base import HttpRequest, HttpResponse, NamedClient, Services, Settings, StepType
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.steps.http import client_secrets
+from tests.support.step_driver import run_local_async
 from tests.transcripts import transcribed
 from tests.unit.language.v2.test_loader import define, node, problems
 

@@ -8,12 +8,12 @@ import pytest
 
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from node.language.runtime.executor import run_local_async
 from node.language.steps.base import HttpRequest, HttpResponse, Services, Settings
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import StepData
 from tests.support.findings import findings_of
+from tests.support.step_driver import run_local_async
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.language.v2.test_loader import define, node, problems
 
