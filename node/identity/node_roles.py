@@ -123,7 +123,6 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.payloads.get": _ANY,
     "call.payloads.relay": _ANY,
     "call.logs.put": _ANY,
-    "call.logs.gather": _ANY,
     "call.logs.gather_covered": _ANY,
     "call.names.sign": _ANY,
     "call.names.published": _ANY,

@@ -107,10 +107,10 @@ _CLASSIFIED_DATA_TAGS: Final = (
     "values",
     "decisions",
     "payloads",
-    "trials",
+    "test runs",
     "original",
     "people",
-    "schedules",
+    "triggers",
 )
 """The tags whose responses may contain classified values."""
 

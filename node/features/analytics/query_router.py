@@ -141,10 +141,7 @@ class AnalyticsQueryRouter:
                 await chunks.aclose()
                 if not isinstance(error, ThaiyyalError) or not _is_voter_failure(error):
                     raise
-                is_older = isinstance(error, RequestInvalid)
-                failure = Unavailable(
-                    f"voter {voter} does not support analytics; upgrade it" if is_older else error.message
-                )
+                failure = Unavailable(error.message)
         raise failure
 
     async def run_local_query[A](self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
@@ -251,12 +248,7 @@ def _lag(freshness: Freshness) -> tuple[bool, float]:
 
 
 def _is_voter_failure(error: ThaiyyalError) -> bool:
-    """Return whether the error is specific to one voter, so that another may succeed.
-
-    A voter on an older release has no access rule for the call, and responds with `role_forbidden`.
-    """
-    if isinstance(error, RequestInvalid):
-        return error.detail_code == "role_forbidden"
+    """Return whether the error is specific to one voter, so that another may succeed."""
     return isinstance(error, Unavailable | OutcomeUnknown) and getattr(error, "limit", "") != "query_process"
 
 

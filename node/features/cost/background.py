@@ -13,7 +13,6 @@ from node.coordinator.run.commands import CountNodeTime
 from node.coordinator.state.cost.node_time import COUNT_EVERY_S
 from node.errors import ThaiyyalError
 from node.features.cost.budgets.monitor import BudgetMonitor
-from node.schema.feature_levels import COST_LEVEL
 from node.system.beat import until_beat
 
 CHECK_EVERY_S: Final = 10.0
@@ -53,7 +52,7 @@ class CostService(BackgroundService):
     async def count_node_time_if_due(self) -> None:
         """Propose `CountNodeTime` if this node is the leader and a count is due. Raises the proposal's errors."""
         leader = self._coordinator
-        if leader is None or not leader.is_leading or leader.state.level < COST_LEVEL:
+        if leader is None or not leader.is_leading:
             return
         if leader.cluster_clock.now() - leader.state.node_time.counted_at >= COUNT_EVERY_S:
             await leader.commands.propose(CountNodeTime())

@@ -36,7 +36,6 @@ from node.features.graphql.resolver.messages import (
 )
 from node.features.graphql.responses import GraphqlRejection, SubscriptionMessage, rejection_for
 from node.features.graphql.state import id_of, unknown_document_message
-from node.schema.feature_levels import GRAPHQL_LEVEL
 
 REAUTHENTICATE_S: Final = 2.0
 """The interval at which a subscriber's access is checked again.
@@ -160,7 +159,7 @@ async def _document_text(call: Call, body: GraphqlBody) -> str:
 
 async def _trusted_document(call: Call, id: str) -> str | None:
     """Return a trusted document's text, or None. A miss is checked with the leader, as the local replica may lag."""
-    for stale in (True, False) if call.node.level() >= GRAPHQL_LEVEL else ():
+    for stale in (True, False):
         with contextlib.suppress(NotFound):
             return (await call.call_leader(GetDocument(call.caller.tenant, id), stale=stale)).text
     return None

@@ -31,7 +31,6 @@ from node.features.graphql.queries import (
 )
 from node.features.graphql.resolver.messages import GraphqlJob, JobDone
 from node.features.graphql.state import PREFIX, TrustedDocument, id_of
-from node.schema.feature_levels import GRAPHQL_LEVEL
 from node.schema.json_fields import Count, Doc, Envelope, OmitIfNone, Timestamp, from_fields, schema_name
 from node.schema.pages import Page
 
@@ -68,10 +67,6 @@ def normalize_document_id(id: str) -> str:
     return PREFIX + id[:100].lower().removeprefix(PREFIX)
 
 
-def _check_level(call: Call) -> None:
-    call.check_level(GRAPHQL_LEVEL, "trusted documents")
-
-
 @Route(
     "POST /v1/access/documents",
     "putDocument",
@@ -82,7 +77,6 @@ def _check_level(call: Call) -> None:
 )
 async def put_document(call: Call, body: DocumentBody) -> Response[Document]:
     """Add a trusted GraphQL document; its id is the SHA-256 hash of its exact text."""
-    _check_level(call)
     with call.home.singleton(GraphqlJobLimit).admit(call.caller.subject):
         checked = await GraphqlApiBridge(call).resolve(GraphqlJob(text=body.text, mode="check"))
     assert isinstance(checked, JobDone), "nothing is followed"
@@ -114,7 +108,6 @@ def _problem(error: Json) -> Problem:
 )
 async def list_documents(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> DocumentPage:
     """List the tenant's trusted documents, ordered by id."""
-    _check_level(call)
     found = await call.call_leader(ListDocuments(call.caller.tenant, (cursor or "")[:100], limit + 1))
     items = [from_fields(Document, each.document, id=each.id, bytes=each.size, text=None) for each in found]
     return Page(items[:limit], items[limit - 1].id if len(items) > limit else None)
@@ -131,7 +124,6 @@ async def list_documents(call: Call, *, limit: Limit = 100, cursor: Cursor = Non
 async def get_document(call: Call) -> Document:
     """Get a trusted document, including its text."""
     call.query()
-    _check_level(call)
     id = normalize_document_id(call.parameters["id"])
     found = await call.call_leader(GetDocument(call.caller.tenant, id))
     return from_fields(Document, found, id=id, bytes=found.size)
@@ -146,7 +138,6 @@ async def get_document(call: Call) -> Document:
 )
 async def delete_document(call: Call) -> None:
     """Delete a trusted document; its subscriptions end for tokens that are limited to trusted documents."""
-    _check_level(call)
     await call.call_leader(
         DeleteDocumentMutation(call.caller.tenant, normalize_document_id(call.parameters["id"]))
     )

@@ -1,4 +1,4 @@
-"""Requests to the leader for trusted documents and recent changes. All require feature level 12."""
+"""Requests to the leader for trusted documents and recent changes."""
 
 from __future__ import annotations
 

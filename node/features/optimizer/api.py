@@ -47,7 +47,7 @@ from node.features.workflows.releases.canary_options import (
 
 __all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 
-TAG: Final = "optimizing"
+TAG: Final = "optimizer"
 TAG_ABOUT: Final = (
     "Make a workflow faster, safer or cheaper: suggestions, experiments and what-if simulations"
 )
@@ -252,9 +252,9 @@ async def what_if(call: Call) -> WhatIf:
 
 
 async def _authorized_workflow_id(call: Call) -> str:
-    """Return the workflow ID of the request, after checking permissions and the feature level.
+    """Return the workflow ID of the request, after checking permissions.
 
-    Raises `Forbidden` (decided by the name alone), `NotFound`, or `Conflict` if the feature level is too low.
+    Raises `Forbidden` (decided by the name alone) or `NotFound`.
     """
     call.query()
     id = workflow_id_of(call)

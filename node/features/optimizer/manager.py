@@ -19,7 +19,6 @@ from node.features.optimizer import analysis
 from node.features.optimizer.experiments import auto_mode
 from node.features.optimizer.experiments.monitor import ExperimentMonitor
 from node.features.optimizer.state import SUGGESTIONS, suggestions_row
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 from node.supervision.supervisor import report_fault
 from node.system.beat import BEAT_S, until_beat
 
@@ -76,7 +75,7 @@ class OptimizerManager:
             self._wake.clear()
             table, now = SUGGESTIONS.of(leader.state), leader.cluster_clock.now()
             autos, self._changed = self._changed, set()
-            if now >= swept_at + IDLE_INTERVAL_S - BEAT_S and leader.state.level >= OPTIMIZING_LEVEL:
+            if now >= swept_at + IDLE_INTERVAL_S - BEAT_S:
                 swept_at, autos = now, set(table.with_auto_mode)
                 if now >= due_at and (self._hourly is None or self._hourly.done()):
                     due_at = now + DUE_CHECK_INTERVAL_S - IDLE_INTERVAL_S / 2

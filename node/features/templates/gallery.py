@@ -21,7 +21,6 @@ from node.features.templates.queries import CatalogueListing, ListCatalogues
 from node.features.templates.render import Signer, signer_of
 from node.features.templates.state import BUILT_IN
 from node.features.templates.storage import CatalogueManifest, read_stored_file
-from node.schema.feature_levels import TEMPLATES_LEVEL
 
 if TYPE_CHECKING:
     from node.api.call import Call
@@ -134,11 +133,7 @@ async def catalogues_for(call: Call, only: str = "") -> list[LoadedCatalogue]:
 
 async def list_added_catalogues(call: Call) -> list[CatalogueListing]:
     """Return the catalogues of the cluster and of the caller's tenant, without the built-in one."""
-    return (
-        await call.call_leader(ListCatalogues(call.caller.tenant))
-        if call.node.level() >= TEMPLATES_LEVEL
-        else []
-    )
+    return await call.call_leader(ListCatalogues(call.caller.tenant))
 
 
 def catalogue_not_found(name: str) -> NotFound:

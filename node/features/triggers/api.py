@@ -98,8 +98,8 @@ from node.schema.json_fields import Doc, Envelope, JsonName, Schema
 from node.schema.pages import Page
 from node.system import clocks
 
-TAG: Final = "schedules"
-TAG_ABOUT: Final = "Manage schedules and other triggers, and read the outcome of each scheduled time."
+TAG: Final = "triggers"
+TAG_ABOUT: Final = "Schedules, webhooks, events, message triggers, backfills, calendars and failure handlers"
 
 _Until = Annotated[
     str | None,

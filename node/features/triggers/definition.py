@@ -32,8 +32,6 @@ _DAY_S: Final = 86_400.0
 START_WITHIN_S_MAX: Final = 366 * _DAY_S
 FINISH_WITHIN_S_MAX: Final = 366 * _DAY_S
 SPREAD_S_MAX: Final = _DAY_S
-RELEASED_CONCURRENCY_MAX: Final = 100_000
-"""The highest `concurrency.max` that release 0.22.0 accepts."""
 
 ScheduleName = Annotated[str, Meta(min_length=1, max_length=100, pattern=r"^[A-Za-z0-9._~-]+$(?!\n)")]
 DurationText = Annotated[str, Meta(min_length=1, max_length=40, examples=["30m", "4h", "7d"])]

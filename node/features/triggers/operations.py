@@ -27,7 +27,7 @@ from node.features.triggers.run_requests import run_request
 from node.features.triggers.validation import validate_schedule
 from node.features.triggers.views import ScheduleView
 from node.language import codec
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.json_fields import Doc
 from node.schema.pages import Page
 
@@ -72,8 +72,6 @@ async def list_views(
     call: Call, limit: int, cursor: str | None, workflow: str | None, *, only_webhooks: bool = False
 ) -> Page[ScheduleView]:
     """Return a page of the caller's schedules."""
-    if workflow is not None or only_webhooks:  # An older leader would ignore the filter.
-        call.check_level(LEVEL_0_23, "filtered lists of triggers")
     return await call.call_leader(ListSchedules(call.caller.tenant, limit, cursor, workflow, only_webhooks))
 
 

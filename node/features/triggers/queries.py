@@ -113,7 +113,7 @@ from node.features.triggers.views import (
 )
 from node.features.triggers.webhooks.queries import ListDeliveries
 from node.language.inputs import declared_inputs_of
-from node.schema.feature_levels import LABELS_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.pages import Page
 from node.values.encrypted_format import ENCRYPTED_MARKER
 from node.values.fields import Plain, Value
@@ -405,8 +405,6 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
         if body.signal is not None:
             version = leader.workflows.version_for_start(self.tenant, body.workflow, body.version)
             leader.signal_steps.readers([version.plan], body.signal.name, required=version.plan)
-        if isinstance(body.version, str) or handler_pin is not None:
-            leader.commands.check_level(LABELS_LEVEL)
         if isinstance(body.version, str):
             _check_version_exists(leader, self.tenant, body.workflow, body.version)
         _check_version_exists(leader, self.tenant, handler, handler_pin)

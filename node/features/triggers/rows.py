@@ -41,7 +41,7 @@ class Schedule(Struct, array_like=True, frozen=True, gc=False):
     changed_by: str
     workflow: str
     after: tuple[str, ...]
-    tell: str  # The failure handler, or "". It can contain `@` from feature level 10 on.
+    tell: str  # The failure handler, or "". It can contain `@`.
     pause_after: int  # 0: never
     calendar: str = ""
     event: str = ""  # The event type that starts the schedule.
@@ -135,7 +135,7 @@ class WebhookDelivery(Struct, array_like=True, frozen=True):
     at: float
     event: bytes  # Encoded, possibly encrypted. Empty if it was not stored, or has been deleted.
     reason: str = ""  # Why it was rejected or skipped.
-    # The following fields are set from feature level 20 on.
+    # The following fields have their defaults in rows of release 0.22.0.
     method: str = ""
     execution_id: str = ""
     response: DeliveryResponse | None = None  # None while the sender waits.

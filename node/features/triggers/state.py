@@ -14,6 +14,7 @@ from node.authorization.tenants import key_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.references import check_unreferenced, report_deletion
 from node.coordinator.state.refusal import Refusal
 from node.features.triggers.backlog import release_backlog
@@ -59,7 +60,6 @@ from node.features.triggers.runs.incomplete_runs import record_incomplete
 from node.features.triggers.runs.progress import advance_progress, append_log_entry, close_log, save_progress
 from node.features.triggers.runs.waiting import cancel_waiting, unblock_dependents, unblock_runs
 from node.features.triggers.stored_deliveries import delete_requests, store_delivery
-from node.schema.feature_levels import LEVEL_0_23
 from thaiyyal.api.workflows.names import split_name
 
 _TABLES = (
@@ -96,7 +96,7 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
     passed: list[ScheduleLogEntry]
     """The log entries for pending times that this change skips. The schedule continues after them."""
     if_revision: int | None = None
-    trigger: MessageTrigger | None = None  # from feature level 11 on
+    trigger: MessageTrigger | None = None
     forgets: bool = False  # Whether the trigger's stored positions are reset.
 
     def apply(self, t: Transition) -> Schedule:
@@ -342,7 +342,7 @@ class ChangeBackfillCommand(Command, frozen=True, tag=127):
         backfill = rows[key] = replace(existing, status=self.status)
         if self.status == "cancelled":
             cancel_waiting(t, key[:2], f"its backfill {self.id} was cancelled", self.id)
-        if self.status == "running" or (self.status == "cancelled" and t.state.level >= LEVEL_0_23):
+        if self.status == "running" or (self.status == "cancelled" and not level_19.applies(t.state)):
             unblock_runs(t, key[:2])
         return backfill
 

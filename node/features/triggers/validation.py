@@ -11,10 +11,8 @@ from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.coordinator.feature_requirements import FUNCTION_LEVELS
-from node.errors import Conflict
 from node.features.triggers.definition import (
     INPUTS_BYTES_MAX,
-    RELEASED_CONCURRENCY_MAX,
     ScheduleBody,
     encode,
     with_interval_start,
@@ -22,10 +20,10 @@ from node.features.triggers.definition import (
 from node.features.triggers.deliveries.verification import check_secrets
 from node.features.triggers.queries import read_definition
 from node.features.triggers.run_requests import check_input_templates
-from node.features.triggers.webhooks.settings import is_released_webhook, with_default_secret
+from node.features.triggers.webhooks.settings import with_default_secret
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.scope import ExpressionError
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, PACKAGES_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 from node.system import clocks
 from node.values.references import find_json_references
 
@@ -54,29 +52,12 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
         )
     fields = replace(fields, inputs=UNSET, when=with_default_secret(fields.when, name))
     text = encode(fields)
-    definition = read_definition(with_interval_start(text, clocks.wall()))
-    if definition.subscription is not None:
-        check_message_triggers_supported(call)
+    read_definition(with_interval_start(text, clocks.wall()))  # Raises if the definition is invalid.
     if fields.concurrency.key is not None:
         expressions.append(compile_expression(fields.concurrency.key))
     for name in sorted(FUNCTION_LEVELS.keys() & {each.name for one in expressions for each in one.calls}):
         call.check_level(FUNCTION_LEVELS[name], f"calls of {name}()")
     if any("schedule.previous" in each.text for each in expressions):
         call.check_level(LEVEL_0_24, "schedules that read `schedule.previous`")
-    reads_request = any("request" in each.names for each in expressions)
-    if definition.webhook is not None and (reads_request or not is_released_webhook(fields.when)):
-        call.check_level(LEVEL_0_23, "these webhook settings")
-    if fields.signal is not None or fields.on_conflict != "queue":
-        call.check_level(LEVEL_0_23, "the settings `signal` and `on_conflict`")
-    if fields.concurrency.max > RELEASED_CONCURRENCY_MAX:
-        call.check_level(LEVEL_0_23, f"concurrency limits above {RELEASED_CONCURRENCY_MAX}")
     await check_secrets(call, fields.when)
     return text, inputs
-
-
-def check_message_triggers_supported(call: Call) -> None:
-    """Raise `Conflict` if the cluster's feature level still allows a leader without message triggers."""
-    if call.node.level() < PACKAGES_LEVEL:
-        raise Conflict(
-            f"message triggers require cluster feature level {PACKAGES_LEVEL}: upgrade all nodes first"
-        )

@@ -12,7 +12,7 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.payload_validation import check_payload
 from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.state import decode_control
-from node.errors import Conflict, Overloaded, RequestInvalid, TooLarge, Unavailable
+from node.errors import Overloaded, RequestInvalid, TooLarge, Unavailable
 from node.features.analytics.analytics_queries import Select
 from node.features.analytics.row_builders.facts import EvaluatedFacts, fact_reader
 from node.features.analytics.schema import RowBatch
@@ -241,13 +241,10 @@ def test_an_invalid_step_is_rejected_by_validation(data, problem):
     assert found.message == problem
 
 
-async def test_the_step_needs_feature_level_13_and_does_not_replace_a_custom_type_of_its_name():
-    async with v2(level=12) as old:
-        with pytest.raises((Conflict, Unavailable), match=r"`analytics`.*level 13"):
-            await old.start(query_workflow(sql="SELECT 1"))
+async def test_the_step_does_not_replace_a_custom_type_of_its_name():
     own = StepType("analytics", (), "write", lambda step, *_: dict(step.data), needs_data=False)
-    async with v2(level=12, step_types={"analytics": own}) as old:
-        view = await old.run(query_workflow(event="paid", sql="{{ inputs.a }}"), {"a": 1})
+    async with v2(step_types={"analytics": own}) as it:
+        view = await it.run(query_workflow(event="paid", sql="{{ inputs.a }}"), {"a": 1})
     assert output(view) == {"event": "paid", "sql": 1}
     assert "analytics" not in BUILTIN_NAMES
 

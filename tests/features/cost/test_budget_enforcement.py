@@ -13,6 +13,7 @@ from node.coordinator.run.apply import outstanding
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.executions.execution import Gate, encode_execution
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
@@ -28,7 +29,6 @@ from node.features.cost.budgets.state import (
 from node.features.cost.budgets.table import BUDGETS, BudgetNotice, BudgetTerms
 from node.language import codec
 from node.language.messages import RateLimit
-from node.schema.feature_levels import COST_LEVEL
 from tests.features.workflows.migrations.driver import OWN_SEGMENT, MigrationDriver, value
 from tests.features.workflows.migrations.test_rule import chain as in_a_row
 from tests.support.rigs.saga_rig import SagaDriver, step, workflow
@@ -44,7 +44,7 @@ PLAN = chain(2, level=2)
 
 def machine(*plans) -> Machine:
     m = Machine(*plans or (PLAN,))
-    m.state.level = COST_LEVEL
+    m.state.level = LEVEL
     return m
 
 

@@ -12,12 +12,9 @@ from urllib.error import HTTPError
 
 import pytest
 
-from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS, Quota
-from node.errors import Conflict, Unavailable
-from node.features.access.tokens.leader import AccessRegistry
+from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS
 from node.language.policies.resources import GIB
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
-from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.models import ExecutionFailed
@@ -140,13 +137,3 @@ def test_the_command_sets_shows_and_removes_quotas(node: EmbeddedNode) -> None:
     assert row("--none") == ["shop"]
     refused = run_cli("access", "quotas", "set", "shop", "--memory", "200", node=node)
     assert (refused.returncode, refused.stderr) == (2, transcribed())
-
-
-async def test_below_feature_level_14_only_the_earlier_limits_are_set() -> None:
-    async with v2(level=13) as it:
-        admitting = AccessRegistry(it.engine)
-        for quota, keep in ((Quota(share=2.0), ()), (Quota(), QUOTA_ADMISSION_FIELDS)):
-            with pytest.raises((Conflict, Unavailable), check=transcribed(14)):
-                await admitting.set_quota("a", quota, keep)
-        assert await admitting.set_quota("a", Quota(5), QUOTA_SCHEDULING_FIELDS) is None
-        assert dict(it.engine.state.access.quotas) == {"a": Quota(5)}

@@ -11,7 +11,6 @@ import pytest
 from node.coordinator.feature_requirements import feature_requirements_of
 from node.coordinator.oversized_steps import MemberResources, find_oversized_steps, member_resources_of
 from node.coordinator.state.cluster.members import ClusterMember
-from node.errors import Conflict, Unavailable
 from node.features.workflows.migrations.version_diff import diff_plans
 from node.language.definition import LoadError
 from node.language.loading.loader import load
@@ -22,7 +21,6 @@ from node.language.policies.resources import GIB, MIB
 from node.language.policies.schema import policy_schema
 from node.schema.feature_levels import LEVEL_0_24
 from tests.support.findings import findings_of
-from tests.support.rigs.language_v2_rig import v2
 from tests.support.samples.package_descriptions import acme, querying
 from tests.transcripts import Transcribed, transcribed
 
@@ -174,16 +172,6 @@ def test_resources_of_a_package_step_need_the_upgrade(level: int) -> None:
     plan = compile_plan(load(flow, packages={"acme==1": acme("1")}))
     needs = feature_requirements_of(plan.definition, plan.control())
     assert [each.path for each in needs if each.level == LEVEL_0_24] == ["nodes[0].policy.resources"]
-
-
-@pytest.mark.parametrize("level", [1, 2])
-async def test_below_feature_level_14_it_is_neither_started_nor_registered(level: int) -> None:
-    flow = chain(with_resources({}), level=level)
-    async with v2(level=13) as it:
-        for attempt in (it.start(flow), it.register("sized", flow)):
-            with pytest.raises((Conflict, Unavailable), check=transcribed("14")):
-                await attempt
-        assert not it.engine.state.definitions
 
 
 CAPACITIES = [

@@ -9,14 +9,11 @@ from urllib.error import HTTPError
 
 import pytest
 
-from node.coordinator.feature_requirements import feature_requirements_of
 from node.coordinator.run import commands as c
 from node.language.classification.lint import check_readable_data
 from node.language.loading.loader import load
 from node.language.messages import SegmentResult, Wait
 from node.language.plan import compile_plan
-from node.language.steps.base import StepType
-from node.schema.feature_levels import LEVEL_0_23
 from tests.process.privacy.test_encryption import found_in_files
 from tests.support.nodes.embedded_node import Tenant, embedded_node, run_cli
 from tests.support.rigs.classification_rig import options, register, run, step
@@ -87,14 +84,6 @@ def test_a_successor_inherits_the_tags_and_does_not_change_those_of_its_predeces
     driver.run()
     assert [(x.tags["round"], x.tags["shop"]) for x in driver.executions.values()] == [("1", "a"), ("2", "a")]
     driver.check_recordings()
-
-
-def test_only_the_built_in_type_needs_the_new_feature_level() -> None:
-    text = json.dumps(workflow([step("mark", "set_tags", tags={})])).encode()
-    own = {"set_tags": StepType("set_tags", (), "pure", lambda *_: None, needs_data=False)}
-    for registry, levels in (({}, [LEVEL_0_23]), (own, [])):
-        plan = compile_plan(load(text, registry=SagaDriver().registry | registry))
-        assert [each.level for each in feature_requirements_of(plan.definition, plan.control())] == levels
 
 
 def test_tags_cannot_read_secrets_or_classified_data(tmp_path: Path) -> None:

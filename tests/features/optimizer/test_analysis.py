@@ -123,19 +123,6 @@ async def test_without_analytics_it_says_what_is_missing(rig, monkeypatch):
     assert "DuckDB" in await refused(rig.calls.set_auto("order", True), "conflict")
 
 
-async def test_below_the_feature_level_it_says_so_and_proposes_nothing(tmp_path):
-    async with experiment_rig(tmp_path, level=17) as rig:
-        assert (await rig.calls.suggestions("order"))["missing"] == transcribed("18")
-        for call in (
-            rig.calls.look("order"),
-            rig.try_out(1),
-            rig.calls.decline("order", 1),
-            rig.calls.set_auto("order", True),
-        ):
-            assert await refused(call, "conflict") == transcribed("18")
-        assert not rig.tables.asked
-
-
 async def test_a_sandbox_without_cpu_tick_counts_is_not_considered_busy(monkeypatch):
     monkeypatch.setattr(
         spare_cpu, "read_text_or_empty", lambda file: "cpu 0 0 0 0 0 0 0 0\ncpu0 0 0 0 0 0 0 0 0"

@@ -56,13 +56,13 @@ def test_the_digest_of_a_function_includes_its_edge_input_only_if_it_takes_it():
     assert digest(formula("a", "inputs.n", {"effect": "read"}), n=1.0) == ""
 
 
-async def recorded(method, *, level=18, workflow_id="order", secret=b"k"):
+async def recorded(method, *, workflow_id="order", secret=b"k"):
     """Return the hash that is recorded when a runner reports a digest for every task."""
 
     async def service(_):
         return HttpResponse(200, {}, b"")
 
-    async with v2(http=service, level=level) as cluster:
+    async with v2(http=service) as cluster:
         cluster.engine.leader.reports.input_hashes.secret = lambda: secret
         finish = cluster.workers.finish
         cluster.workers.finish = lambda task, result: finish(
@@ -84,7 +84,6 @@ async def test_the_leader_keys_the_digest_of_a_read_and_drops_any_other():
     assert len(bytes.fromhex(kept)) == 8
     assert len({kept, await recorded("GET", workflow_id="other"), await recorded("GET", secret=b"j")}) == 3
     assert await recorded("POST") == ""
-    assert await recorded("GET", level=17) == ""
 
 
 ORDER = json.loads(

@@ -4,7 +4,6 @@ import jsonschema
 import pytest
 
 from node.features.api import routes
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 from tests.features.optimizer.experiment_rig import WRITE, experiment_rig, found, order
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.releases_rig import refused
@@ -107,13 +106,10 @@ async def test_invalid_requests_are_rejected_with_a_reason(rig):
     assert "none" in await refused(what_if("order", workflow=unknown), "workflow_invalid")
 
 
-@pytest.mark.parametrize(
-    ("level", "says"), [(OPTIMIZING_LEVEL - 1, "upgrade"), (OPTIMIZING_LEVEL, "analytics")]
-)
-async def test_the_list_reports_a_missing_prerequisite_and_other_routes_fail_with_it(tmp_path, level, says):
-    async with approvals_node(tmp_path, level=level) as node, node.client("art", "authors") as art:
+async def test_the_list_reports_a_missing_prerequisite_and_other_routes_fail_with_it(tmp_path):
+    async with approvals_node(tmp_path) as node, node.client("art", "authors") as art:
         await art.register_workflow(order(), workflow_id="order")
         listed = fitting(await art.optimizer.suggestions("order"), "Suggestions")
-        assert (says in listed["missing"], listed["is_stale"]) == (True, False)
+        assert ("analytics" in listed["missing"], listed["is_stale"]) == (True, False)
         for asked in (art.optimizer.analyze, art.optimizer.what_if):
-            assert says in await refused(asked("order"), "conflict")
+            assert "analytics" in await refused(asked("order"), "conflict")

@@ -7,6 +7,7 @@ from node.authorization.caller import Caller
 from node.authorization.tenants import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.resources.releases import ReleaseTerms
 from node.features.optimizer import rows
 from node.features.optimizer.rows import AnalysisSummary, Experiment, SuggestionResult
@@ -18,7 +19,6 @@ from node.features.optimizer.state import (
     StartExperiment,
     suggestions_row,
 )
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 from tests.features.optimizer.experiment_rig import found
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain
@@ -30,7 +30,7 @@ ANN = Caller("token:1 (ann)", "default", "author", "token")
 @pytest.fixture
 def m():
     m = Machine(*PLANS)
-    m.state.level = OPTIMIZING_LEVEL
+    m.state.level = LEVEL
     register(m, "w")
     return m
 

@@ -16,7 +16,6 @@ from node.features.triggers import queries as q
 from node.features.triggers.definition import definition_of
 from node.features.triggers.deliveries import events as receiving_module
 from node.features.triggers.run_requests import run_request
-from node.features.triggers.runs import claims
 from node.language.messages import Concurrency, StepPolicy
 from tests.features.triggers import state_driver
 from tests.features.triggers.conftest import REPORT
@@ -183,7 +182,7 @@ def test_the_backlog_survives_a_change_of_the_schedule_and_is_cancelled_by_a_for
     assert play.runs[third] == "cancelled"
 
 
-def test_below_feature_level_20_the_state_machine_behaves_as_in_the_last_release(monkeypatch: Any) -> None:
+def test_at_level_19_a_pause_skips_deliveries(monkeypatch: Any) -> None:
     monkeypatch.setattr(state_driver, "LEVEL", 19)
     play = receiving()
     queued = [deliver(play), deliver(play)]
@@ -192,13 +191,8 @@ def test_below_feature_level_20_the_state_machine_behaves_as_in_the_last_release
     assert drain(play) == queued
 
 
-@pytest.mark.parametrize(
-    ("module", "name", "value", "logged"),
-    [(backlog, "BACKLOG_BYTES_MAX", 0, "refused"), (claims, "LEVEL_0_23", 1000, "skipped")],
-    ids=["full", "old cluster"],
-)
 def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(
-    tenant: Tenant, monkeypatch: Any, module: Any, name: str, value: int, logged: str
+    tenant: Tenant, monkeypatch: Any
 ) -> None:
     tenant.request("POST", "/v1/workflows", {"id": "report", "workflow": REPORT})
     hook = tenant.request("PUT", "/v1/schedules/h", {"workflow": "report", "when": {"hook": True}})
@@ -211,7 +205,7 @@ def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(
     ]:
         tenant.request("POST", f"/v1/schedules/{schedule}/pause", {"reason": "confidential"})
         with monkeypatch.context() as patch:
-            patch.setattr(module, name, value)
+            patch.setattr(backlog, "BACKLOG_BYTES_MAX", 0)
             answer = send(tenant.address + path, b"{}", headers)
         assert (answer.status, answer.headers["Retry-After"]) == (503, "60")
         assert b"confidential" not in answer.body
@@ -219,7 +213,7 @@ def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(
         assert tenant.request("GET", f"/v1/schedules/{schedule}")["backlog"] == 1
     assert [line["what"] for line in tenant.request("GET", "/v1/schedules/h/log")["items"]] == [
         "started",
-        logged,
+        "refused",
     ]
     assert "backlog: 1" in tenant.cli("schedules", "show", "h").stderr
 

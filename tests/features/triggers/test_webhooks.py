@@ -22,8 +22,6 @@ from urllib.request import Request, build_opener
 import pytest
 
 from node.api.senders import slack
-from node.coordinator.state.feature_levels import LEVEL
-from node.features.triggers import validation
 from node.features.triggers.definition import ScheduleInvalid, definition_of
 from node.identity.master_keys import new_key_text
 from tests.process.privacy.test_encryption import found_in_files
@@ -321,17 +319,6 @@ def test_an_hmac_in_a_named_header_is_verified(cluster: Cluster) -> None:
     to = hook(cluster, signed={"header": "X-Hub-Signature", "hmac": "sha256"}, secret=GITHUB.secret)
     headers = {"X-Hub-Signature": GITHUB.headers["x-hub-signature-256"]}
     assert [send(to.url, body, headers).status for body in (GITHUB.body, b"changed")] == [202, 401]
-
-
-@pytest.mark.skipif(IS_SOAK, reason="changes the feature level inside the test process")
-def test_an_hmac_in_a_named_header_waits_until_all_nodes_are_upgraded(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(validation, "LEVEL_0_23", LEVEL + 1)
-    when = {"hook": True, "signed": {"header": "X-Signature", "hmac": "sha256"}}
-    assert (
-        admin_request(cluster, "PUT", "/v1/schedules/early", {"workflow": "body", "when": when}).status == 409
-    )
 
 
 def test_a_verification_request_is_answered_only_if_it_is_signed(cluster: Cluster) -> None:

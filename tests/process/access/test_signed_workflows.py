@@ -99,7 +99,7 @@ async def test_only_signed_workflows_are_registered_and_the_signer_is_recorded(
     assert await said("access why workflows:write refund --signer ann") == transcribed()
     assert "ssh-keygen -Y sign" in await said("workflows register old.yaml --id old", 4)
     assert await said(register) == transcribed("refund", 1, "ann")
-    assert await said(register.replace("refund.yaml ", "old.yaml "), 4) == transcribed("CRLF")
+    assert await said(register.replace("refund.yaml ", "old.yaml "), 4) == transcribed("line endings")
     assert "42" in await said("run --id refund")
     await said(f"access keys delete ann {ann.fingerprint}")
     assert await said(register, 4) == transcribed()

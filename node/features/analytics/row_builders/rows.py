@@ -240,7 +240,7 @@ def _add_waits(
     """Append a span's wait rows, and return the seconds waited within the attempt, excluding retry delays."""
     within_s = 0.0
     for wait in sorted(span.waits or (), key=lambda wait: wait.since):
-        if not wait.until:  # Before feature level 13, the arrival time of a signal is not recorded.
+        if not wait.until:  # Release 0.1.0 did not record the arrival time of a signal.
             is_stopped = span.status == "stopped"
             wait.until = max(wait.since, span.ended_at - (0.0 if is_stopped else ran_s))
         row = step_rows[0] if wait.name is not None or wait.what == "timer" else step_rows[-1]

@@ -33,7 +33,6 @@ from node.features.analytics.saved_queries.state import (
     SavedDashboard,
     SavedQuery,
 )
-from node.schema.feature_levels import ANALYTICS_LEVEL
 from node.schema.json_fields import Envelope, Flattened, schema_name
 from node.schema.pages import Page
 
@@ -103,7 +102,6 @@ async def list_saved_queries(
     call: Call, *, limit: Limit = 100, cursor: Cursor = None
 ) -> Annotated[Page[NamedQuery], Envelope("SavedQueryPage", "items")]:
     """List the tenant's saved queries by name."""
-    _check_level(call)
     found = await call.call_leader(
         queries.ListSavedQueries(call.caller.tenant, (cursor or "")[:100], limit + 1)
     )
@@ -156,7 +154,6 @@ async def list_dashboards(
     call: Call, *, limit: Limit = 100, cursor: Cursor = None
 ) -> Annotated[Page[NamedDashboard], Envelope("DashboardPage", "items")]:
     """List the tenant's dashboards by name."""
-    _check_level(call)
     found = await call.call_leader(
         queries.ListDashboards(call.caller.tenant, (cursor or "")[:100], limit + 1)
     )
@@ -223,12 +220,7 @@ def _key(call: Call) -> tuple[str, str]:
         raise invalid_value(
             "name", "must start with a letter or digit, followed by up to 99 letters, digits, `.`, `_` or `-`"
         )
-    _check_level(call)
     return call.caller.tenant, call.parameters["name"]
-
-
-def _check_level(call: Call) -> None:
-    call.check_level(ANALYTICS_LEVEL, "saved queries and dashboards")
 
 
 def _page[Named: (NamedQuery, NamedDashboard)](found: list[Named], limit: int) -> Page[Named]:

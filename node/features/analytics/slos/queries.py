@@ -21,7 +21,6 @@ from node.features.analytics.slos.burn_rate import SloStatus, SloTerms
 from node.features.analytics.slos.notification import sample_breach_inputs
 from node.features.analytics.slos.state import SLOS, Slo
 from node.features.analytics.slos.status import OverdueCounts, count_overdue
-from node.schema.feature_levels import LEVEL_0_23
 from thaiyyal.api.workflows.names import split_name
 
 if TYPE_CHECKING:
@@ -130,7 +129,6 @@ class PutSloMutation(Mutation[SloSnapshot], frozen=True, tag=357):
         takes_over = (
             known is not None
             and bool(notify_workflow)
-            and leader.state.level >= LEVEL_0_23
             and leader.deferred_starts.takes_over(self.tenant, known.changed_by, by)
         )
         slo = await leader.commands.propose(state.PutSlo(*key, self.terms, self.notify, by, takes_over))

@@ -136,7 +136,7 @@ class PutSlo(Command, frozen=True, tag=357):
     terms: SloTerms
     notify: str
     by: str
-    takes_over: bool = False  # `by` becomes the owner of an unchanged SLO. From feature level 20 on.
+    takes_over: bool = False  # `by` becomes the owner of an unchanged SLO.
 
     def apply(self, context: ApplyContext) -> Slo:
         rows, key = SLOS.of(context.state), (self.tenant, self.name)

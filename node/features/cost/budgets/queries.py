@@ -31,7 +31,7 @@ from node.features.cost.budgets.table import BUDGETS, Budget, BudgetKey, BudgetT
 from node.features.cost.budgets.tenant_check import check_tenant_exists
 from node.features.cost.money import format_fixed_point
 from node.features.cost.pricing import currency_of
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -121,7 +121,6 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
         takes_over = (
             known is not None
             and bool(terms.notify)
-            and leader.state.level >= LEVEL_0_23
             and leader.deferred_starts.takes_over(self.key[0], known.changed_by, by)
         )
         await leader.commands.propose(

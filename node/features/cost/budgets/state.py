@@ -50,7 +50,7 @@ class PutBudget(Command, frozen=True, tag=385):
     terms: BudgetTerms
     revision: int
     by: str
-    takes_over: bool = False  # `by` becomes the owner of an unchanged budget. From feature level 20 on.
+    takes_over: bool = False  # `by` becomes the owner of an unchanged budget.
     about: str = ""  # The amount, for the audit log. From feature level 21 on.
 
     def apply(self, context: ApplyContext) -> Budget:

@@ -26,11 +26,9 @@ from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.errors import Conflict
 from node.features.debugging.breakpoints import queries as q
 from node.features.debugging.breakpoints.state import BreakpointView
 from node.features.debugging.breakpoints.table import breakpoint_s_max, held_executions_max
-from node.schema.feature_levels import BREAKPOINTS_LEVEL
 from node.schema.json_fields import Doc, Envelope
 
 TAG: Final = "breakpoints"
@@ -89,7 +87,6 @@ async def add(call: Call, body: BreakpointBody) -> BreakpointView:
     A breakpoint can have a condition. It expires, and pauses a limited number of executions at a time. Returns 422 if
     no version has the step, or if the condition is invalid (with the `position` of the error).
     """
-    _check_level(call)
     id = q.new_id(call_fingerprint(call, body))
     terms = body.workflow_id, body.step, body.when or "", body.for_s, body.most
     return await call.call_leader(q.AddBreakpointMutation(call.caller.tenant, id, *terms))
@@ -106,7 +103,6 @@ async def list_all(
     call: Call, *, workflow_id: Annotated[str, Doc("Return only the breakpoints of this workflow.")] = ""
 ) -> Annotated[list[BreakpointView], Envelope("Breakpoints", "breakpoints")]:
     """List the active breakpoints, oldest first, with their paused steps."""
-    _check_level(call)
     return await call.call_leader(q.ListBreakpoints(call.caller.tenant, workflow_id))
 
 
@@ -120,7 +116,6 @@ async def list_all(
 async def get(call: Call) -> BreakpointView:
     """Get a breakpoint and its paused steps."""
     call.query()
-    _check_level(call)
     return await call.call_leader(q.GetBreakpoint(call.caller.tenant, call.parameters["id"]))
 
 
@@ -134,7 +129,6 @@ async def get(call: Call) -> BreakpointView:
 )
 async def extend(call: Call, body: ExtendBody) -> BreakpointView:
     """Extend a breakpoint, up to one day after it was added. Its steps stay paused."""
-    _check_level(call)
     return await call.call_leader(
         q.ExtendBreakpointMutation(call.caller.tenant, call.parameters["id"], body.for_s)
     )
@@ -150,7 +144,6 @@ async def extend(call: Call, body: ExtendBody) -> BreakpointView:
 async def remove(call: Call) -> BreakpointView:
     """Remove a breakpoint and resume its paused steps, which the response lists in `held`."""
     call.query()
-    _check_level(call)
     return await q.remove(call.call_leader, call.caller.tenant, call.parameters["id"])
 
 
@@ -174,17 +167,8 @@ async def continue_execution(call: Call, body: ContinueBody) -> AnyReply:
     """
     value = None if body.input is UNSET else encode_raw_json(bytes(body.input), "input")
     key = idempotency_key_of(call, body.key) or ""
-    _check_level(call)
     place = body.step or "", None if body.path is None else tuple(body.path)
     mutation = q.ContinueExecutionMutation(
         await execution_id_of(call), *place, value, body.by, body.reason, key, body.repeat_writes
     )
     return execution_reply(await call.call_leader(mutation))
-
-
-def _check_level(call: Call) -> None:
-    """Raise `Conflict` if the leader may be too old to support breakpoints."""
-    if call.node.level() < BREAKPOINTS_LEVEL:
-        raise Conflict(
-            f"breakpoints require cluster feature level {BREAKPOINTS_LEVEL}: upgrade all nodes first"
-        )

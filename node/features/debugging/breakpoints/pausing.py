@@ -1,4 +1,4 @@
-"""Pauses steps at breakpoints, and continues them. From feature level 17 on.
+"""Pauses steps at breakpoints, and continues them.
 
 A runner reports that breakpoint conditions are true before a step, and this module decides whether one of those
 breakpoints has capacity. The task later runs again from its start. No attempt is paused again at that step or an

@@ -1,4 +1,4 @@
-"""Breakpoints, and an index of the attempts that are paused at them. From feature level 17 on.
+"""Breakpoints, and an index of the attempts that are paused at them.
 
 A paused step is an attempt in `Stage.BREAKPOINT` whose `BreakpointStop` names its breakpoints. The index is built from
 those attempts. Field order is the on-disk format. `apply` enforces the limits below, so changing one changes the rules

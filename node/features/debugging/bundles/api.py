@@ -13,13 +13,11 @@ from node.api.responses.replies import AnyReply, Reply, as_json, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.step_logs import StepLogSource
-from node.authorization.caller import masked_reads
 from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
-from node.errors import Conflict, RequestInvalid
+from node.errors import RequestInvalid
 from node.features.debugging.bundles.format.value_selectors import ALL, parse_selectors
 from node.features.debugging.bundles.queries import GetBundle
-from node.features.debugging.bundles.state import RecordExport
 from node.language import codec
 from node.schema.json_fields import Doc
 
@@ -68,14 +66,6 @@ async def get_bundle(
     """
     with_logs = logs and ALL in values
     id = await execution_id_of(call)
-    # an older leader does not support this query
-    if call.node.level() < RecordExport.feature_level:
-        with masked_reads():
-            await call.node.engine.get(id)
-        raise Conflict(
-            f"exporting executions requires cluster feature level {RecordExport.feature_level}: upgrade all "
-            "nodes first"
-        )
     made = await call.call_leader(GetBundle(id, values, with_logs))
     lines = await _logs(call, made.ids) if with_logs else {}
     size = len(made.file) + 200 * sum(map(len, lines.values()))

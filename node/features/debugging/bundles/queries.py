@@ -1,4 +1,4 @@
-"""The query that builds a debug bundle on the leader, and audits it before it is sent. Requires feature level 17."""
+"""The query that builds a debug bundle on the leader, and audits it before it is sent."""
 
 from __future__ import annotations
 
@@ -44,7 +44,6 @@ class GetBundle(Query[BundleExportResponse], frozen=True):
     async def execute(self, leader: Coordinator) -> BundleExportResponse:
         from node.features.debugging.bundles.format.job import ExportBundleJob  # most nodes never make one
 
-        leader.commands.check_level(RecordExport.feature_level)
         made, _, on_record = await leader.singleton(RecordingJobPool).compute(
             ExportBundleJob(self.execution_id, self.values)
         )

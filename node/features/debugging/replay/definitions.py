@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
 
+from cachetools import LRUCache
 from msgspec.structs import replace as with_fields
 
 from node.coordinator.definition_cache import CompiledDefinition
@@ -226,7 +226,7 @@ class ReplayDefinition:
         return found
 
 
-_definitions: OrderedDict[object, ReplayDefinition] = OrderedDict()
+_definitions: LRUCache[object, ReplayDefinition] = LRUCache(editions_max)
 
 
 def compile_replay_definition(
@@ -250,8 +250,6 @@ def compile_replay_definition(
         settings = replace(settings, **rules, max_http_calls_per_exec=0)
         definition = ReplayDefinition(plan, settings, frozenset(step_types), (old, *step_types.values()))
     _definitions[key] = definition
-    if len(_definitions) > editions_max:
-        _definitions.popitem(last=False)
     return definition
 
 

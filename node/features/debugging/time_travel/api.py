@@ -17,12 +17,9 @@ from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.authorization.caller import masked_reads
 from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import Query
-from node.errors import Conflict
-from node.features.debugging.recordings.process.pool import recording_level_error
 from node.features.debugging.time_travel.queries import (
     EvaluateAtEvent,
     FunctionStack,
@@ -34,7 +31,6 @@ from node.features.debugging.time_travel.queries import (
 from node.features.debugging.time_travel.render import evaluation_json, lineage_json, state_at_event_json
 from node.features.debugging.time_travel.responses import SCHEMAS as SCHEMAS
 from node.features.debugging.time_travel.responses import EvaluationJson, LineageJson
-from node.schema.feature_levels import LEVEL_0_23, RECORDING_LEVEL
 from node.schema.json_fields import Doc, Schema
 from node.values.fields import mapper_of, values_in
 
@@ -104,12 +100,12 @@ async def get_state_at_event(
     step: Annotated[str, Doc("Also return this step's inputs and result.")] = "",
     iterations: Annotated[bool, Doc("Also return the results of the steps in all loop iterations.")] = False,
 ) -> AnyReply:
-    """Get the state of an execution after one of its events.
+    """Time travel: get the state of an execution after one of its events.
 
     `seq` is the event's sequence number, or `last` for the last event that can be shown.
     """
     at = _event_of(call)
-    leader_query = GetStateAtEvent(await _recorded_id(call), at, path, step or None, iterations)
+    leader_query = GetStateAtEvent(await execution_id_of(call), at, path, step or None, iterations)
     return await _query_and_render(call, leader_query, state_at_event_json)
 
 
@@ -125,9 +121,7 @@ async def get_function_stack(call: Call) -> FunctionStack:
 
     `seq` is the event's sequence number, or `last`. The function is replayed, which makes no call.
     """
-    at, id = _event_of(call), await _recorded_id(call)
-    if call.node.level() < LEVEL_0_23:
-        raise Conflict(f"code workflows require cluster feature level {LEVEL_0_23}: upgrade all nodes first")
+    at, id = _event_of(call), await execution_id_of(call)
     return await call.call_leader(GetFunctionStack(id, at))
 
 
@@ -142,7 +136,7 @@ async def get_function_stack(call: Call) -> FunctionStack:
 async def evaluate(call: Call, body: EvaluateAtBody) -> AnyReply:
     """Evaluate an expression at an event, or find the first event at which it is true."""
     leader_query = EvaluateAtEvent(
-        await _recorded_id(call), body.expression, body.at, body.path, body.step, body.first
+        await execution_id_of(call), body.expression, body.at, body.path, body.step, body.first
     )
     return await _query_and_render(call, leader_query, evaluation_json)
 
@@ -156,8 +150,10 @@ async def evaluate(call: Call, body: EvaluateAtBody) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def find_lineage(call: Call, body: OriginBody) -> AnyReply:
-    """Trace where the value of an expression came from, at an event of an execution."""
-    leader_query = GetValueLineage(await _recorded_id(call), body.expression, body.at, body.path, body.step)
+    """Get the value lineage of an expression: where its value came from, at an event of an execution."""
+    leader_query = GetValueLineage(
+        await execution_id_of(call), body.expression, body.at, body.path, body.step
+    )
     return await _query_and_render(call, leader_query, lineage_json)
 
 
@@ -168,18 +164,6 @@ def _event_of(call: Call) -> int | None:
             "invalid_value", f"an event must be specified by its `seq` or as `last`, not {seq[:50]!r}"
         )
     return None if seq == "last" else int(seq)
-
-
-async def _recorded_id(call: Call) -> str:
-    """Return the execution ID, if the cluster's feature level supports recordings. Raises `NotFound` or
-    `NotRecorded`.
-    """
-    id = await execution_id_of(call)
-    if call.node.level() < RECORDING_LEVEL:
-        with masked_reads():
-            await call.node.engine.get(id)
-        raise recording_level_error()
-    return id
 
 
 async def _query_and_render[A: Struct](

@@ -1,4 +1,4 @@
-"""The queries on an execution's recording, available from feature level 15.
+"""The queries on an execution's recording.
 
 If `at` is None, the last event that can be shown is used. All raise `NotFound`, `NotRecorded`, `RequestInvalid` or
 `Overloaded`.
@@ -121,7 +121,7 @@ class FunctionStack(Struct, frozen=True, array_like=True):
 
 
 class GetFunctionStack(Query[FunctionStack], frozen=True, tag=4):
-    """Replays a workflow function up to an event. It needs feature level 20, and also raises `Conflict`."""
+    """Replays a workflow function up to an event. Also raises `Conflict`."""
 
     method = "engine.moments"
     allowed_callers = "any node"

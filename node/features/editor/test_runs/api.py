@@ -31,7 +31,7 @@ from node.authorization.caller import acting_as
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
 from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG, StartRequest
-from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
+from node.errors import AgreementNeeded, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
 from node.features.editor.test_runs.background import EditorProcessPool
 from node.features.editor.test_runs.classification import classify_test_run
 from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
@@ -55,14 +55,15 @@ from node.features.editor.test_runs.sample_runs.cluster_run import (
 from node.language.loading.loader import steps_max
 from node.language.messages import WorkflowClassification
 from node.language.v2.plan import LOOP_DEPTH_MAX
-from node.schema.feature_levels import TEST_RUNS_LEVEL
 from node.schema.json_fields import Doc
 from node.telemetry.trace_ids import current_trace
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import KeyScope
 
-TAG: Final = "trials"
-TAG_ABOUT: Final = "Test the steps of an unsaved workflow and preview its expressions"
+TAG: Final = "test runs"
+TAG_ABOUT: Final = (
+    "Test runs of an unsaved workflow, with sample data and mocks, and previews of its expressions"
+)
 
 
 executions_max: Final = 10
@@ -234,11 +235,6 @@ async def start_test_run(call: Call) -> AnyReply:
     except AgreementNeeded as error:
         approval_needed = error  # validate first, so that nobody is asked to approve an invalid request
     fields = await call.read(TrialBody)
-    if call.node.level() < TEST_RUNS_LEVEL:  # an older leader would treat it as a normal execution
-        raise Conflict(
-            f"test runs require cluster feature level {TEST_RUNS_LEVEL}: first upgrade the nodes that "
-            "`status` lists"
-        )
     key = key_as_sent(call, fields.idempotency_key)
     if fields.up_to and fields.to_end:
         raise invalid_value(
@@ -303,7 +299,7 @@ async def get_test_run(call: Call, *, wait_s: WaitSeconds = 0.0) -> EditorRunVie
     resource=CHECKED_ON_LOOKUP,
 )
 async def start_on_sample(call: Call) -> AnyReply:
-    """Run a whole workflow on a sample, which mocks all steps with effects so that nothing is sent.
+    """Start a test run of a whole workflow on sample data. Steps with effects are mocked, so nothing is sent.
 
     This is an execution of an inline workflow, and is authorized as one. Returns 202 if it has not ended within
     `wait_s`.
@@ -325,7 +321,7 @@ async def start_on_sample(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_verdict(call: Call, *, wait_s: WaitSeconds = 0.0) -> AnyReply:
-    """Get the verdict of a sample run: step values, the path taken, and differences from the expectation."""
+    """Get the verdict of a test run on sample data: step values, the path taken, and unmet expectations."""
     return verdict_reply(await wait_for_verdict(call, await execution_id_of(call), wait_s=wait_s))
 
 

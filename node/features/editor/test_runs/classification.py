@@ -14,7 +14,6 @@ from node.errors import RequestInvalid
 from node.features.editor.test_runs.messages import EncodedTestRun, RunOutline
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import PREFIX
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_inputs import classes_in, merge_classifications
 from node.values.references import fields_of, text_of_element
 
@@ -24,12 +23,6 @@ async def classify_test_run(
 ) -> WorkflowClassification | None:
     """Return the classification used to encrypt the test run's inputs, or None if nothing is classified."""
     classification, tenant = test_run.classification, call.caller.tenant
-    if (
-        classification is not None
-        and not (classification.subjects or classification.inputs)
-        and call.node.level() < CLASSIFICATION_LEVEL
-    ):
-        classification = None  # below feature level 8, a step's `class` is just an editor key
     if call.node.opening.may_have_marks(tenant, or_unheard=True):
         with suppress(RequestInvalid):  # starting it reports the error, with paths in the user's workflow
             classification = merge_classifications(

@@ -44,7 +44,7 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.key_addresses import KeyAddressedParameters
-from node.api.shared.queries import SendSignal, SendSignalByKey, SendSignalToStep
+from node.api.shared.queries import SendSignalByKey, SendSignalToStep
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource
 from node.authorization.caller import DRY_RUN, acting_as
@@ -62,7 +62,7 @@ from node.coordinator.operations import (
     SkipOperation,
     TerminateOperation,
 )
-from node.errors import Conflict, Problem, ThaiyyalError
+from node.errors import Problem, ThaiyyalError
 from node.features.executions.control.keyed_signals import SignalStart, signal_by_key, signal_or_start
 from node.features.executions.control.queries import (
     CancelExecution,
@@ -71,7 +71,6 @@ from node.features.executions.control.queries import (
     OperateOnExecution,
 )
 from node.language.v2.steps.approval_decisions import signal_chars_max
-from node.schema.feature_levels import LEVEL_0_23, RECORDING_LEVEL, STEP_ADDRESSING_LEVEL
 from node.schema.json_fields import Doc, Flattened
 from node.telemetry.trace_ids import current_trace
 from node.values.references import VALUE_INLINE_MAX
@@ -329,10 +328,6 @@ async def resolve(call: Call, body: ResolveWriteBody) -> AnyReply:
     A write that took effect is not sent again, and a cleanup compensates it. A failed execution continues when the last
     write that a retry would send again is resolved in this way. After a write that had no effect, retry the execution.
     """
-    if call.node.level() < LEVEL_0_23:
-        raise Conflict(
-            f"resolving a write requires cluster feature level {LEVEL_0_23}: upgrade all nodes first"
-        )
     value = _NIL if body.result is UNSET else encode_raw_json(bytes(body.result), "result")
     if not body.took_effect and value != _NIL:
         raise invalid_value("result", "a write that took no effect has no result")
@@ -352,8 +347,6 @@ async def _check_before_storing(call: Call, id: str, body: ForkBody) -> None:
 
     The values get the classification of the original execution. If the fork needs another, they would be plain text.
     """
-    if call.node.level() < LEVEL_0_23:
-        return
     workflow = None if body.workflow is UNSET else bytes(body.workflow)
     without_values = ForkOperation(id="", step="", workflow=workflow, version=body.version)
     with acting_as(replace(call.caller, agreed=(DRY_RUN,))):
@@ -385,7 +378,7 @@ def _replacement_results(body: ForkBody) -> dict[str, bytes]:
     row="executions id",
 )
 async def fork(call: Call, body: ForkBody) -> AnyReply:
-    """Start a new execution from the results that this one had at an event or before a step.
+    """Fork an execution: start a new one from the results that it had at an event or before a step.
 
     The original is not changed. A dry run needs no approval, and responds with 200 and the steps that would be reused
     and run. A fork that would repeat a write gets 409 with the code `consent_required`, unless `repeat_writes` is set.
@@ -413,11 +406,6 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
         is_paused=body.paused,
         repeat_writes=body.repeat_writes,
     )
-    if (operation.needs_recording_level or body.dry_run) and call.node.level() < RECORDING_LEVEL:
-        raise Conflict(
-            "a fork with `at`, `path`, `workflow`, `version`, `paused` or `dry_run` requires cluster feature "
-            f"level {RECORDING_LEVEL}: upgrade all nodes first"
-        )
     key = idempotency_key_of(call, body.key)
     if body.dry_run and call.caller.permission:
         call.caller = replace(call.caller, agreed=(DRY_RUN,))
@@ -482,11 +470,8 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
     if address:
         by_key = SendSignalByKey(id, name, payload, key, step, path, digest=digest)
         return execution_reply(await signal_by_key(call, address, by_key))
-    # Older leaders route signals only by name.
-    if path or call.node.level() >= (STEP_ADDRESSING_LEVEL if step else LEVEL_0_23):
-        to_step = SendSignalToStep(id, name, payload, key, step, path, digest=digest)
-        return execution_reply(await call.call_leader(to_step))
-    return execution_reply(await call.call_leader(SendSignal(id, name, payload, key)))
+    to_step = SendSignalToStep(id, name, payload, key, step, path, digest=digest)
+    return execution_reply(await call.call_leader(to_step))
 
 
 async def _operate(call: Call, operation: Operation, key: str | None) -> AnyReply:

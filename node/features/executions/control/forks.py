@@ -51,7 +51,6 @@ from node.errors import Conflict, NotFound, NotRecorded, RequestInvalid, TooLarg
 from node.language import codec
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import ControlPlan, NewDataKey
-from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
 from node.telemetry.trace_ids import normalize_trace
 from node.values.encrypted_format import is_opaque
 from node.values.input_binding import bind_opaque_inputs
@@ -224,8 +223,6 @@ async def _origin(
     coordinator.authorizer.check_workflow(origin.workflow_id, also=Permission.START)
     if operation.changes:
         coordinator.authorizer.check_intervention(origin.workflow_id)
-    if operation.needs_recording_level:
-        coordinator.commands.check_level(RECORDING_LEVEL)
     return decode_execution(encode_execution(origin)), plan
 
 
@@ -268,7 +265,7 @@ async def _prepare(
     made, request = None, replace(operation, results=results)
     if isinstance(x, str):
         made = await _fork_from_recording(coordinator, origin, target, request, inputs, refusal=x)
-    elif state.level >= RECORDING_LEVEL and _loses_progress(origin, own, operation.step):
+    elif _loses_progress(origin, own, operation.step):
         with suppress(NotRecorded, Conflict):  # The fork then needs consent for the writes that it repeats.
             made = await _fork_from_recording(coordinator, origin, target, request, inputs, refusal="")
     if made is not None:
@@ -280,7 +277,7 @@ async def _prepare(
     assert not isinstance(x, str), "the recording has replaced a refusal"
     if made is None:
         await coordinator.replacements.check_fork(origin, x, own, results)
-    x.trace = normalize_trace(operation.trace, with_state=coordinator.state.level >= EXTENDED_FIELDS_LEVEL)
+    x.trace = normalize_trace(operation.trace, with_state=True)
     x.by_admin = x.by_admin or may_create_tokens(coordinator.state, coordinator.authorizer, current_caller())
     x.keys = _policy_keys(origin, own, x, program, operation)
     x.context = uncombined_inputs(program, _without_exact_result(x.context))
@@ -489,7 +486,7 @@ async def _fork_from_recording(
 ) -> PreparedFork:
     """Build the fork from the recording. `refusal` explains why the original record was not enough."""
     program = target.program
-    if refusal and (coordinator.state.level < RECORDING_LEVEL or operation.step not in program.plan.step_ids):
+    if refusal and operation.step not in program.plan.step_ids:
         raise Conflict(refusal)
     for name in operation.results:
         _check_result_name(program, name)

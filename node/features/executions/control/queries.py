@@ -37,9 +37,9 @@ class ExplainExecution(Query[ExecutionExplanation], frozen=True):
 
 
 class ForecastFork(Query[ForkPreview], frozen=True):
-    """Predicts which steps a fork would reuse and run. It needs feature level 15.
+    """Predicts which steps a fork would reuse and run.
 
-    From feature level 20, an operation without an id only runs `check_accepts_values`, and gets an empty preview.
+    An operation without an id only runs `check_accepts_values`, and gets an empty preview.
     """
 
     method = "engine.fork"

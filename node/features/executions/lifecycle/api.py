@@ -57,7 +57,6 @@ from node.features.executions.lifecycle.starts import (
     wait_s_max,
     without_hidden_data,
 )
-from node.schema.feature_levels import EXECUTION_INPUTS_LEVEL, LEVEL_0_23
 from node.schema.json_fields import (
     Convert,
     Count,
@@ -213,7 +212,7 @@ async def get_execution(
     """Get an execution."""
     stale = consistency == "stale"
     execution_id = await execution_id_of(call)
-    if not inputs or call.node.level() < EXECUTION_INPUTS_LEVEL:
+    if not inputs:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
         return Reply(execution_json(view), headers=stale_read_headers(call.node, stale))
     if wait_s:
@@ -315,8 +314,6 @@ async def list_executions(
     stale = consistency == "stale"
     if business_key and lookup:
         raise invalid_query("lookup", "cannot be combined with `business_key`")
-    if business_key or lookup:
-        call.check_level(LEVEL_0_23, "business keys")
     list_query = ListExecutions(
         business_key=business_key or "",
         status=status,

@@ -22,7 +22,7 @@ class ExecutionWithInputs(Struct, frozen=True, array_like=True):
 
 
 class GetExecutionWithInputs(Query[ExecutionWithInputs], frozen=True):
-    """Returns an execution with its inputs. It needs feature level 8. Raises `NotFound`."""
+    """Returns an execution with its inputs. Raises `NotFound`."""
 
     method = "engine.inputs"
     allowed_callers = "any node"

@@ -108,16 +108,9 @@ async def put_payload(
     declared = call.request.headers.get("Content-Type", "")
     kind = declared.partition(";")[0].strip().lower()
     is_file = format is not None or kind not in ("", *_JSON_TYPES, "text/plain")
-    opening = call.node.opening
-    is_older = opening.has_older_members
     if kind.startswith("multipart/"):
         raise _unsupported_type(
             "the body is a form", "Send the file as the request body. With curl, use -T FILE instead of -F."
-        )
-    if is_file and is_older:
-        raise _unsupported_type(
-            f"the body is a file ({kind[:100]}), and some nodes of this cluster do not support files yet",
-            "Upgrade all nodes, or send JSON or text.",
         )
     transfers = call.server.singleton(PayloadTransferLimits)
     with (
@@ -135,7 +128,7 @@ async def put_payload(
             elif kind == "text/plain":
                 await _convert_text(body, value, size)
             else:
-                is_rounded = await convert("to-older-value" if is_older else "to-value", body, value)
+                is_rounded = await convert("to-value", body, value)
             body.unlink()
         reference, view = await _store(call, value, encrypted, keep_s, is_rounded=is_rounded)
     stored = Payload(payload=reference.hash.hex(), bytes=view.size, kept_until=view.keep_until)

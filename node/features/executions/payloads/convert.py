@@ -25,8 +25,8 @@ from node.supervision.helper_process import (
 )
 from thaiyyal.contract.rounded_numbers import rounded_numbers
 
-ConversionMode = Literal["to-value", "to-older-value", "to-json"]
-"""The direction of a conversion. `to-older-value` writes an encoding that release 0.1.0 can also read."""
+ConversionMode = Literal["to-value", "to-json"]
+"""The direction of a conversion."""
 IN_PROCESS_BYTES_MAX: Final = 128 * 1024
 """The largest document that is converted without a subprocess. It takes a few milliseconds."""
 MEMORY_BYTES_MAX: Final = 4 * 1024**3
@@ -34,17 +34,16 @@ TIME_S_MAX: Final = 120.0
 _ROUNDED: Final = 3
 
 
-def to_value(document: bytes, *, older: bool = False) -> bytes:
+def to_value(document: bytes) -> bytes:
     """Convert a JSON document to an encoded value. Raises `RequestInvalid`."""
     from msgspec import DecodeError
     from msgspec import json as msgspec_json
 
-    from node.language.codec import CodecError, encode, to_legacy_encoding
+    from node.language.codec import CodecError, encode
     from node.language.values import from_json
 
     try:
-        value = encode(from_json(msgspec_json.decode(document), from_caller=True))
-        return to_legacy_encoding(value) if older else value
+        return encode(from_json(msgspec_json.decode(document), from_caller=True))
     except (DecodeError, CodecError, OverflowError, RecursionError, UnicodeError) as error:
         raise RequestInvalid(f"the body is not valid JSON: {error}", code="not_json", status=400) from None
 
@@ -82,7 +81,7 @@ async def convert(mode: ConversionMode, source: SpoolFile, target: SpoolFile) ->
 
 def _convert(mode: str, source: SpoolFile, target: SpoolFile) -> bool:
     data = source.read_bytes()
-    target.write_bytes(to_json(data) if mode == "to-json" else to_value(data, older=mode == "to-older-value"))
+    target.write_bytes(to_json(data) if mode == "to-json" else to_value(data))
     return mode != "to-json" and bool(rounded_numbers(data))
 
 

@@ -26,7 +26,6 @@ from node.cluster.leader_watch import LeaderWatch
 from node.cluster.partitions.calls import PartitionCalls
 from node.cluster.rpc.wire import decoded
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.store.history import HistoryReader
 from node.errors import NotLeader, StorageFull, ThaiyyalError, Unavailable
 from node.features.executions.step_logs.backup import (
@@ -39,7 +38,6 @@ from node.features.executions.step_logs.backup import (
 from node.features.executions.step_logs.gaps import combine_coverage
 from node.features.executions.step_logs.lines import (
     COPY,
-    GATHER,
     GATHER_COVERED,
     PAGE,
     PUT,
@@ -60,7 +58,6 @@ from node.features.executions.step_logs.render import LogLineView
 from node.features.executions.step_logs.retention_exemptions import retention_exempt_among
 from node.features.executions.step_logs.store import FILE_NAME, LINE_BYTES, StepLogSettings, StepLogStore
 from node.peers.rpc import PeerRpc
-from node.schema.feature_levels import LEVEL_0_23
 from node.worker.messages import LogLine
 
 log = logging.getLogger(__name__)
@@ -110,7 +107,6 @@ class StepLogService(BackgroundService):
             voters=node.voters,
             data_dir=node.data_dir if node.coordinator is not None else None,
             coordinator=node.coordinator,
-            level=node.level,
             partition=node.partition.number,
             partition_calls=node.partition_calls,
         )
@@ -126,7 +122,6 @@ class StepLogService(BackgroundService):
         coordinator: Coordinator | None = None,
         settings: StepLogSettings | None = None,
         wall: Callable[[], float] = time.time,
-        level: Callable[[], int] = lambda: LEVEL,
         partition: int = 0,
         partition_calls: PartitionCalls | None = None,
     ) -> None:
@@ -140,7 +135,6 @@ class StepLogService(BackgroundService):
         self._watch = watch
         self._voters = voters
         self._wall = wall
-        self._level = level
         self._partition_calls = partition_calls
         self._opened_at = wall()
         self._notified: set[str] = set()  # executions with a notice about dropped lines in the outbox
@@ -167,7 +161,6 @@ class StepLogService(BackgroundService):
             calls.serve(PUT, self._on_put)
             calls.serve(COPY, self._on_copy)
             calls.serve(READ, self._on_read)
-            calls.serve(GATHER, self._on_gather)
             calls.serve(GATHER_COVERED, self._on_gather_covered)
             calls.serve(PAGE, self._on_page)
             calls.serve(RECEIVE, self._on_receive)
@@ -416,9 +409,6 @@ class StepLogService(BackgroundService):
     async def _on_read(self, caller: str, payload: bytes) -> bytes:
         return _encode(await self._read_local(_decode_read_request(payload)))
 
-    async def _on_gather(self, caller: str, payload: bytes) -> bytes:
-        return _encode(_decode_gathered(await self._on_gather_covered(caller, payload)).lines)
-
     async def _on_gather_covered(self, caller: str, payload: bytes) -> bytes:
         if self._watch.is_standby():
             raise Unavailable(f"node {self._node_id} is a standby and does not receive step logs")
@@ -454,8 +444,6 @@ class StepLogService(BackgroundService):
     async def gather(self, execution_id: str) -> GatheredStepLogs:
         """Return the lines as `read` does, with the facts from which gaps.py tells whether some are missing."""
         if not self._receives_lines():
-            if self._level() < LEVEL_0_23:
-                return GatheredStepLogs(_decode_lines(await self._gather_remotely(GATHER, execution_id)))
             return _decode_gathered(await self._gather_remotely(GATHER_COVERED, execution_id))
         request = StepLogReadRequest(execution_id)
         found = [await self._read_local(request)]

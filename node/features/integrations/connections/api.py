@@ -138,7 +138,7 @@ async def list_connections(
 ) -> ConnectionPage:
     """List the tenant's connections and the HTTP clients configured on nodes, sorted by name."""
     request = ListConnections(call.caller.tenant, cursor or "", limit + 1, type)
-    views = [] if edits.is_below_level(call) else await call.call_leader(request)
+    views = await call.call_leader(request)
     return Page(await _responses(call, views[:limit]), views[limit].name if len(views) > limit else None)
 
 
@@ -227,7 +227,6 @@ async def delete(
     force: Annotated[BooleanFlag, Doc("Delete the connection even if it is in use.")] = False,
 ) -> None:
     """Delete a connection that no workflow or schedule uses."""
-    edits.check_level(call)
     await call.call_leader(DeleteConnectionMutation(call.caller.tenant, call.parameters["name"], force))
 
 
@@ -278,7 +277,6 @@ async def test(call: Call, body: ConnectionBody) -> ConnectionTest:
 async def allow(call: Call, body: AllowedBody) -> ConnectionResponse:
     """Allow a connection to reach a private address or a folder, or revoke that permission."""
     add, remove = _allowances("add", body.add), _allowances("remove", body.remove)
-    edits.check_level(call)
     await call.call_leader(
         AllowConnectionMutation(call.caller.tenant, call.parameters["name"], add, remove, edits.new_stamp())
     )
@@ -305,7 +303,6 @@ async def _may_see_node_names(call: Call) -> bool:
 
 async def _view(call: Call) -> ConnectionView:
     name = call.parameters["name"]
-    edits.check_level(call)
     views = await call.call_leader(ListConnections(call.caller.tenant, name, 1))
     if not views or views[0].name != name:
         raise NotFound(missing_connection_message(name))

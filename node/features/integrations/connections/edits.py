@@ -13,7 +13,7 @@ from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.authorization.step_validation import CONNECTION_NAME
 from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in
-from node.errors import Conflict, Problem
+from node.errors import Problem
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.validation import (
     EditedConnection,
@@ -23,7 +23,6 @@ from node.features.integrations.connections.validation import (
     validation_error,
 )
 from node.language.packages.descriptions import ConnectionTypeDescription, PackageDescription
-from node.schema.feature_levels import CONNECTIONS_LEVEL, UNANNOUNCED_LEVEL
 
 
 class ConnectionTypeInfo(NamedTuple):
@@ -38,23 +37,6 @@ class ExistingConnection(NamedTuple):
 
     connection: StoredConnection | None
     credentials: bytes
-
-
-def is_below_level(call: Call) -> bool:
-    """Return whether the cluster feature level is so low that the leader may not support connections.
-
-    Level 1 does not count, because it means that a worker has not heard from a leader yet.
-    """
-    return UNANNOUNCED_LEVEL < call.node.level() < CONNECTIONS_LEVEL
-
-
-def check_level(call: Call) -> None:
-    """Raise `Conflict` if the cluster feature level does not support connections."""
-    if is_below_level(call):
-        raise Conflict(
-            f"connections require cluster feature level {CONNECTIONS_LEVEL}: upgrade all members first "
-            "(`thaiyyal-node cluster members` shows their versions)"
-        )
 
 
 async def connection_types(call: Call) -> dict[str, ConnectionTypeInfo]:
@@ -84,7 +66,6 @@ async def load_connection(call: Call) -> ExistingConnection:
         raise validation_error(
             Problem("name", "must have 1 to 100 letters, digits and _.-, and start with a letter or digit")
         )
-    check_level(call)
     await call.node.vault.catch_up(tenant)
     rows = call.node.vault.rows_of(tenant)
     encrypted = rows.get(("credentials", name))

@@ -9,6 +9,7 @@ import asyncio
 from itertools import islice
 from typing import Final
 
+from cachetools import FIFOCache
 from msgspec import Struct, msgpack
 
 from node.cluster.background import NodeContext
@@ -46,9 +47,10 @@ class ConnectionErrorTracker:
     def __init__(self, node: NodeContext, leader_client: LeaderClient) -> None:
         self._leader_client = leader_client
         self._coordinator = node.coordinator
-        self._own: dict[tuple[str, str], LastConnectionError] = {}
+        self._own: FIFOCache[tuple[str, str], LastConnectionError] = FIFOCache(last_errors_max)
         self._unreported: set[tuple[str, str]] = set()
-        self._reported: dict[tuple[str, str, str], LastConnectionError] = {}  # by tenant, name, node
+        # by tenant, name, node
+        self._reported: FIFOCache[tuple[str, str, str], LastConnectionError] = FIFOCache(last_errors_max)
         self._wake = asyncio.Event()
         self._report_lock = asyncio.Lock()
         node.watch.add_listener(self._leader_changed)
@@ -64,8 +66,6 @@ class ConnectionErrorTracker:
         """Record the outcome of using a connection. None means success."""
         self._own.pop((tenant, name), None)
         if error is not None:
-            if len(self._own) >= last_errors_max:
-                del self._own[next(iter(self._own))]
             self._own[tenant, name] = error
         if len(self._unreported) < last_errors_max:
             self._unreported.add((tenant, name))
@@ -112,8 +112,6 @@ class ConnectionErrorTracker:
         for tenant, name, error in msgpack.decode(payload, type=_Report):
             self._reported.pop((tenant, name, caller), None)
             if error is not None:
-                if len(self._reported) >= last_errors_max:
-                    del self._reported[next(iter(self._reported))]
                 self._reported[tenant, name, caller] = error
         return b""
 

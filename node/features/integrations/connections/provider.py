@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from cachetools import FIFOCache
 from msgspec import json
 
 from node.cluster.background import NodeContext
@@ -49,7 +50,7 @@ class NodeConnectionProvider:
         )
         self._egress = ConnectionEgressPolicy(node.worker.language, own)
         # each with the values of the rows that it was built from
-        self._cache: dict[tuple[str, str], tuple[list[bytes], StampedConnection]] = {}
+        self._cache = FIFOCache[tuple[str, str], tuple[list[bytes], StampedConnection]](kept_connections_max)
 
     def opened(self, tenant: str, name: str) -> StampedConnection:
         """Return the decrypted connection, which is the same object until it changes. Raises `HostFailed`."""
@@ -62,8 +63,6 @@ class NodeConnectionProvider:
         if connection is None:
             raise HostFailed(missing_connection_message(name), code="connection_missing", retryable=False)
         found = self.decrypt(tenant, name, connection, encrypted.value if encrypted is not None else b"")
-        if len(self._cache) >= kept_connections_max:
-            del self._cache[next(iter(self._cache))]
         self._cache[tenant, name] = _source_values(rows, found), found
         return found
 

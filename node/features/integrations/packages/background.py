@@ -10,7 +10,6 @@ from typing import Final
 import msgspec
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.state.feature_levels import level_not_reached_error
 from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable
 from node.features.integrations.packages.distribution import FOLLOW, PackageDistributor
@@ -19,7 +18,7 @@ from node.features.integrations.packages.folders import PackageFolders
 from node.features.integrations.packages.machines import ClusterMachines, MachineKind, own_machine
 from node.features.integrations.packages.removal import RELEASE, serve_release
 from node.identity.sites import site_of
-from node.schema.feature_levels import PACKAGES_LEVEL
+from node.schema.feature_levels import LEVEL_0_23
 
 MACHINE: Final = "packages.machine"
 MACHINES: Final = "packages.machines"
@@ -57,10 +56,7 @@ class PackageService(BackgroundService):
         await self.environments.close()
 
     def check_may_add(self) -> None:
-        """Check that this node can add packages, before anything is stored or loaded.
-
-        Raises `RequestInvalid`, `Conflict` or `Unavailable`.
-        """
+        """Check that this node can add packages, before anything is stored or loaded. Raises `RequestInvalid`."""
         if self.node.site.is_witness:
             text = "a witness runs no code, so it cannot load a package: send the request to a voter"
             raise RequestInvalid(
@@ -69,10 +65,6 @@ class PackageService(BackgroundService):
         if self.node.coordinator is None:
             text = "a worker cannot add packages: send the request to a voter (see `thaiyyal-node cluster members`)"
             raise RequestInvalid(text, code="role_forbidden", status=403)
-        if self.node.level() < PACKAGES_LEVEL:
-            raise level_not_reached_error(
-                PACKAGES_LEVEL, self.node.coordinator.state.membership.members.values()
-            )
 
     async def machines(self) -> ClusterMachines:
         """Return the cluster's machine kinds through the leader, which alone can call every member.
@@ -101,7 +93,7 @@ class PackageService(BackgroundService):
     async def _sync(self) -> dict[str, str]:
         if self.node.site.is_witness:
             raise Unavailable("a witness has no packages")
-        if self.node.level() < PACKAGES_LEVEL:  # the catalog would be empty, so every folder would be removed
+        if self.node.level() < LEVEL_0_23:  # the catalog would be empty, so every folder would be removed
             raise Unavailable("this node does not know the cluster's feature level yet")
         return await self.environments.sync()
 

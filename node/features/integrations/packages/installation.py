@@ -34,7 +34,6 @@ from node.features.integrations.packages.wheel_files import (
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
 from node.language.catalogue.custom_steps import GROUP
 from node.language.packages.descriptions import PackageDescription, has_private_steps
-from node.schema.feature_levels import LEVEL_0_23
 from node.worker.hosts.interfaces import HostFailed
 
 if TYPE_CHECKING:
@@ -77,8 +76,6 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
             described = existing.described if existing else await _load_and_describe(service, here, tenant)
             scope.check_contents(described)
             _check_names(described, () if existing else call.node.step_types())
-            if described.workflows:
-                call.check_level(LEVEL_0_23, "workflow functions")
             row = StoredPackage(
                 described,
                 wheels,

@@ -17,13 +17,13 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.connections import types_in
 from node.coordinator.state.resources.packages import KINDS, PackageCatalog, StoredPackage
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
 from node.language.packages.descriptions import shared_names
-from node.schema.feature_levels import LEVEL_0_23
 
 packages_max: Final = 1000
 """The limit on packages in a cluster, counting each version separately."""
@@ -71,7 +71,7 @@ class AddPackage(Command, frozen=True, tag=330):
         existing = state.packages.get(pin)
         if (existing.revision if existing else "") not in (self.replaces, self.row.revision):
             raise Refusal("conflict", f"{pin} was added or deleted concurrently: add it again")
-        limit = packages_max if state.level >= LEVEL_0_23 else min(packages_max, _PACKAGES_BEFORE_0_23)
+        limit = min(packages_max, _PACKAGES_BEFORE_0_23) if level_19.applies(state) else packages_max
         if existing is None and len(state.packages) >= limit:
             text = f"the cluster has {limit} packages (limit: packages_max): delete an unused version"
             raise Refusal("conflict", text)

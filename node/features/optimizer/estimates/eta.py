@@ -11,6 +11,8 @@ import math
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from cachetools import FIFOCache
+
 from node.coordinator.leader.reads.duration_cache import DurationDetail, DurationStats, input_size_of
 from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S, EtaRange, EtaSource
 from node.coordinator.prediction.run_sample import runs_min
@@ -73,7 +75,7 @@ class EtaEstimator(EtaSource):
         self._has_rules = has_rules
         self._leader = leader
         self._durations = leader.durations
-        self._cache: dict[str, _CachedEta] = {}
+        self._cache: FIFOCache[str, _CachedEta] = FIFOCache(_CACHED_MAX)
         self._tokens = float(expectations_at_once_max)
         self._refilled_at = 0.0
 
@@ -164,10 +166,7 @@ class EtaEstimator(EtaSource):
             max((age_s if end is None else end[1] - now) * _CACHE_TTL_SHARE, _CACHE_TTL_RANGE_S[0]),
             _CACHE_TTL_RANGE_S[1],
         )
-        self._cache.pop(key, None)
         self._cache[key] = _CachedEta(fingerprint, now + ttl_s, end)
-        if len(self._cache) > _CACHED_MAX:
-            del self._cache[next(iter(self._cache))]
         return end
 
     def _has_budget(self, now: float) -> bool:

@@ -37,7 +37,7 @@ _PROBLEMS = (*CREATE_PROBLEMS, 404)
     row="catalogues catalogue",
 )
 async def try_template(call: Call, body: TemplateTrialBody) -> AnyReply:
-    """Run a template on one of its samples, without sending anything.
+    """Start a test run of a template on its sample data, without sending anything.
 
     This is a test run of an inline workflow, and is authorized as one.
     """

@@ -17,7 +17,6 @@ from node.features.templates.instantiation.responses import (
     OriginView,
     TemplateEdition,
 )
-from node.schema.feature_levels import TEMPLATES_LEVEL
 from node.schema.json_fields import from_fields
 
 
@@ -45,7 +44,7 @@ async def show_origin(call: Call) -> MadeWorkflow:
 async def list_origins(call: Call, limit: int, cursor: str | None) -> MadeWorkflowPage:
     """Return the template origins of one page of workflows."""
     request = ListTemplateOrigins(limit, cursor)
-    found, cursor = await call.call_leader(request) if call.node.level() >= TEMPLATES_LEVEL else ([], None)
+    found, cursor = await call.call_leader(request)
     manifests = {each.name: each.manifest for each in await catalogues_for(call)} if found else {}
     items = [
         _with_state(

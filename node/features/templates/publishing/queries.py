@@ -1,4 +1,4 @@
-"""Leader queries for publishing a template. They require cluster feature level 16."""
+"""Leader queries for publishing a template."""
 
 from __future__ import annotations
 

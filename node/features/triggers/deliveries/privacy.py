@@ -17,7 +17,6 @@ from node.features.triggers.rows import DELIVERIES, Key, WebhookDelivery
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.state import DeleteRequestsCommand
 from node.features.triggers.stored_deliveries import without_request
-from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -55,7 +54,7 @@ async def sweep_classified_requests(coordinator: Coordinator) -> None:
     """
     while True:
         await asyncio.sleep(SWEEP_INTERVAL_S)
-        if coordinator.is_leading and coordinator.state.level >= LEVEL_0_23:
+        if coordinator.is_leading:
             with suppress(ThaiyyalError):  # The next sweep tries again.
                 await _sweep(coordinator)
 

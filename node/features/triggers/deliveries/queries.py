@@ -28,7 +28,6 @@ from node.features.triggers.stored_deliveries import may_have_been_resent, witho
 from node.features.triggers.views import get_authorized_schedule
 from node.language import codec
 from node.language.messages import ControlPlan
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.fields import BigValue, Plain, Value
 
 if TYPE_CHECKING:
@@ -218,7 +217,7 @@ class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
         if has_personal_data(leader, key):
             row = without_request(row)
         schedule = SCHEDULES.of(leader.state).get(key)
-        if schedule is not None and self.http_method and leader.state.level >= LEVEL_0_23:
+        if schedule is not None and self.http_method:
             row = replace(
                 row,
                 method=self.http_method,

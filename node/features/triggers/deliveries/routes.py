@@ -46,7 +46,6 @@ from node.features.triggers.listeners.queries import LISTENER_NAME, TEST_CALL_BY
 from node.features.triggers.webhooks.settings import METHODS, WebhookSettings
 from node.language import codec
 from node.language.values import Value
-from node.schema.feature_levels import LEVEL_0_23
 from node.system import clocks
 
 _PATH: Final = "/v1/hooks/{tenant}/{name}/{key}"
@@ -187,8 +186,6 @@ async def _record_rejected(
     def event() -> Value:
         if secrets is None or len(incoming.body) > STORED_BODY_BYTES_MAX:
             return None
-        if lacks_body and call.node.level() < LEVEL_0_23:  # An older leader would let an operator resend it.
-            return None
         return redact_request(parse_delivery(settings.signed, incoming, key).event, secrets)
 
     why = redact_error(why, secrets or ())
@@ -204,8 +201,6 @@ async def _capture_test_call(call: Call, incoming: WebhookRequest, by: Caller) -
     """Pass a request to the user who listens for it in the editor. A provider's challenge is answered instead."""
     settings, key = _LISTENER_SETTINGS, call.parameters["key"]
     try:
-        if call.node.level() < LEVEL_0_23:
-            raise NotFound(key)
         await call.call_leader(CaptureTestCall(by.tenant, key, None))
     except NotFound:
         raise wrong_url(call, "The test URL has expired. Listen for a test call again.") from None

@@ -20,7 +20,6 @@ from node.errors import (
     Overloaded,
     RequestInvalid,
     ThaiyyalError,
-    Unavailable,
 )
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.queries import (
@@ -53,16 +52,9 @@ def paused_error(kind: str, why: str) -> ApiError:
 
 def check_stored(kind: str, result: ExecutionView | ThaiyyalError) -> None:
     """Raise an error with status 503 if a paused schedule did not store a delivery or event."""
-    if not isinstance(result, Conflict | Overloaded) or not result.message.startswith(PAUSED_PREFIX):
-        return
-    if isinstance(result, Overloaded):
+    if isinstance(result, Overloaded) and result.message.startswith(PAUSED_PREFIX):
         why = "cannot signal or replace an execution" if result.limit == NO_BACKLOG else "its backlog is full"
         raise paused_error(kind, why)
-    # Below feature level 20, the leader skips the delivery and logs that. An ApiError would be logged a second time.
-    text = (
-        f"the {kind} is paused, and cannot store a backlog until all nodes are upgraded; send it again later"
-    )
-    raise Unavailable(text, retry_after_s=PAUSED_RETRY_S)
 
 
 def is_duplicate(result: ExecutionView | ThaiyyalError) -> bool:

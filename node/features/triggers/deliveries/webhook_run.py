@@ -50,7 +50,7 @@ from node.features.triggers.rows import DeliveryResponse, RunClaim
 from node.features.triggers.run_requests import evaluate_delivery_id
 from node.features.triggers.webhooks.settings import WebhookSettings
 from node.language import codec
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.encryption import Encryptor
 
 RESULT_WAIT_S: Final = 60.0
@@ -123,7 +123,7 @@ class WebhookRun:
             sent = None
             raise
         finally:
-            if self._waits and sent is not None and self._call.node.level() >= LEVEL_0_23:
+            if self._waits and sent is not None:
                 self._call.server.run(self._record(sent), name="webhooks.record_response")
         return reply
 

@@ -12,6 +12,7 @@ from node.coordinator.run.lifecycle.children import derived_id
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import format_step_error
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
 from node.features.triggers.failure_handlers import state as tables
@@ -20,7 +21,6 @@ from node.features.triggers.time_format import time_text
 from node.language import codec
 from node.language.messages import StepError
 from node.language.v2.steps.control import DETACHED
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.classified_format import mask_classified_text
 from node.values.encrypted_format import ENCRYPTED_TEXT_MARKER
 
@@ -32,7 +32,7 @@ _REPORTED_S: Final = 86_400.0
 
 def failure_handler_of(state: State, x: Execution) -> str:
     """Return the workflow that a failure of this execution starts, or "" if there is none."""
-    if x.skips_failure_handler or state.level < LEVEL_0_23:
+    if x.skips_failure_handler or level_19.applies(state):
         return ""
     is_top_level = x.parent is None or x.parent.on_cancel == DETACHED
     own = state.definitions[x.plan].plan.on_failure

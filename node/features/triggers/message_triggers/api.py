@@ -33,7 +33,7 @@ from node.features.triggers.message_triggers.wire import PeekedMessage
 from node.features.triggers.queries import GetSchedule, ManualRunPlan
 from node.features.triggers.responses import ScheduleResponse
 from node.features.triggers.rows import RunClaim
-from node.features.triggers.validation import check_message_triggers_supported, validate_schedule
+from node.features.triggers.validation import validate_schedule
 from node.language import codec
 from node.schema.feature_levels import LEVEL_0_24
 from node.schema.json_fields import Doc
@@ -96,7 +96,7 @@ class TriggerDryRun(Struct, frozen=True):
     row="schedules name",
 )
 async def seek_trigger(call: Call, body: BeginBody) -> ScheduleResponse:
-    """Move a trigger to another position, to replay or skip messages."""
+    """Move a message trigger to another position, to replay or skip messages."""
     if (body.at is None) == (body.position is None):
         raise invalid_value("at", "give either `at` (earliest, latest, …) or `position`")
     if len((body.position or "").encode()) > position_bytes_max:
@@ -105,7 +105,6 @@ async def seek_trigger(call: Call, body: BeginBody) -> ScheduleResponse:
         (call.caller.tenant, call.parameters["name"]),
         idempotency_key_of(call, body.key) or "",
     )
-    check_message_triggers_supported(call)
     view = await call.call_leader(
         SeekTrigger(*key, body.partition, body.at or "", body.position, idempotency_key)
     )
@@ -147,7 +146,6 @@ async def dry_run(call: Call, body: DryRunBody) -> TriggerDryRun:
     else:
         view = await call.call_leader(GetSchedule(*key))
         text, inputs = view.definition, view.inputs
-        check_message_triggers_supported(call)
     found = await call.call_leader(PeekMessages(*key, text, body.at or "", body.count))
     definition = definition_of(text)
     builder = MessageStartBuilder(key, definition, inputs, found.declared)

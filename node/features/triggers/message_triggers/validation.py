@@ -17,7 +17,7 @@ from node.features.triggers.rows import Key
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.language.packages.descriptions import PackageDescription
 from node.language.packages.schema_validation import validate_against_schema
-from node.schema.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -27,7 +27,8 @@ PositionPolicy = Literal["", "keep", "forget"]
 
 def build_trigger(leader: Coordinator, tenant: str, subscription: TriggerSubscription) -> MessageTrigger:
     """Validate a subscription and return a new trigger row for it. Raises `RequestInvalid` or `Conflict`."""
-    leader.commands.check_level(LEVEL_0_24 if subscription.skip_unstorable else PACKAGES_LEVEL)
+    if subscription.skip_unstorable:
+        leader.commands.check_level(LEVEL_0_24)
     package = _find_package(leader.state.packages.catalog, subscription)
     described, path = package.triggers[subscription.type], f"when.{subscription.type}"
     if problems := validate_against_schema(described.schema, subscription.fields, path):

@@ -15,6 +15,7 @@ from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import Gate
 from node.coordinator.state.executions.trigger_origin import UNLIMITED, TriggerOrigin
 from node.coordinator.state.flow_control.slots import TURN
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State
 from node.features.triggers.backlog import backlog_of, is_too_large
 from node.features.triggers.message_triggers.ledger import LedgerStep
@@ -36,10 +37,10 @@ from node.features.triggers.runs.schedule_index import schedules_of
 from node.features.triggers.runs.waiting import unblock_dependents
 from node.features.triggers.stored_deliveries import record_resend, store_delivery
 from node.features.triggers.time_format import time_text
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 PAUSED_PREFIX: Final = "paused by "
-"""Every refusal that is caused by a pause starts with this text, also on a leader of release 0.22.0."""
+"""Every refusal that is caused by a pause starts with this text."""
 NO_BACKLOG: Final = "schedules.paused"
 """The limit in the refusal of a delivery that a paused schedule cannot store."""
 _KEY_GATES: Final = (Gate.WINDOW, Gate.KEY)
@@ -65,7 +66,7 @@ def claim_run(
         return CommandRefused("conflict", f"the backfill {starter.batch} does not go on")
     if is_period_taken(t.state, progress, starter, claim, backfill):
         return CommandRefused("conflict", "another run has just taken a part of its period")
-    is_delivery = claim.before is None and not claim.by and t.state.level >= LEVEL_0_23
+    is_delivery = claim.before is None and not claim.by and not level_19.applies(t.state)
     if is_delivery and progress.paused is not None and start.acts_now:
         return CommandRefused("overloaded", paused_text(progress.paused), limit=NO_BACKLOG)
     if start.obstacle is not None:
@@ -110,14 +111,14 @@ def claim_run(
         delivery=claim.delivery,
     )
     progress = append_log_entry(t, key, progress, line)
-    if claim.method and t.state.level >= LEVEL_0_23:
+    if claim.method and not level_19.applies(t.state):
         delivery = WebhookDelivery(
             starter.time, claim.event, rejection, claim.method, id, claim.response, claim.workflow
         )
         store_delivery(t, key, claim.delivery, delivery)
     elif claim.event:
         store_delivery(t, key, claim.delivery, WebhookDelivery(starter.time, claim.event))
-    elif claim.by and claim.delivery and schedules_of(t.state)[key].hook and t.state.level >= LEVEL_0_23:
+    elif claim.by and claim.delivery and schedules_of(t.state)[key].hook and not level_19.applies(t.state):
         record_resend(t, key, claim.delivery)
     before = progress
     if backfill is not None:
@@ -192,7 +193,7 @@ def count_waiting_runs(state: State, key: Key, limit: int | None) -> int:
     if limit is None:
         return sum(x.gate in (Gate.TURN, Gate.BUDGET) for x in state.awake_runs_of(NAME, *key))
     excess = state.count_runs(NAME, *key) - limit
-    if excess > 0 and state.level >= LEVEL_0_23:  # Runs that began without a limit hold no slot.
+    if excess > 0 and not level_19.applies(state):  # Runs that began without a limit hold no slot.
         return min(excess, len(state.waiting_runs_of(NAME, *key)))
     return excess
 

@@ -13,13 +13,13 @@ from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
 from node.coordinator.run.lifecycle.termination import end_execution
 from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.resources.workflows import draw_of, resolve
 from node.features.triggers.rows import Key
 from node.features.triggers.runs.schedule_index import schedules_of
 from node.features.triggers.time_format import time_text
 from node.language import codec
 from node.language.messages import StepError
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.policy_keys import ROUTING_KEY_PREFIX, compute_keys_or_shared
 from thaiyyal.api.workflows.names import split_name
 
@@ -71,7 +71,7 @@ def start_failure_handler(
         tenant=tenant,
         timeout_s=definition.plan.max_execution_time_s or 0.0,
     )
-    x.skips_failure_handler = state.level >= LEVEL_0_23
+    x.skips_failure_handler = not level_19.applies(state)
     record_routing(t, x, chosen.label, draw)
     begin(t, x, definition.program)
     if (

@@ -9,6 +9,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.tables import encode
 from node.features.triggers.backlog import add_to_backlog, release_backlog
 from node.features.triggers.message_triggers.losses import record_pause
@@ -25,7 +26,6 @@ from node.features.triggers.rows import (
     timer_of,
 )
 from node.features.triggers.runs.schedule_index import schedules_of
-from node.schema.feature_levels import LEVEL_0_23
 
 
 def save_progress(t: Transition, key: Key, progress: ScheduleProgress) -> None:
@@ -51,7 +51,7 @@ def _pause_changed(t: Transition, key: Key, *, is_paused: bool) -> None:
     schedule = schedules_of(t.state)[key]
     if not is_paused:
         release_backlog(t, key)
-    elif (schedule.hook or schedule.event) and t.state.level >= LEVEL_0_23:
+    elif (schedule.hook or schedule.event) and not level_19.applies(t.state):
         for x in t.state.awake_runs_of(NAME, *key):
             add_to_backlog(t, x)
 

@@ -190,7 +190,7 @@ async def list_deliveries(call: Call) -> DeliveryList:
     "GET /v1/webhooks/{name}/deliveries/{id}", "getWebhookDelivery", Permission.READ, problems=(404, 409, 503)
 )
 async def get_delivery(call: Call) -> DeliveryResponseBody:
-    """Get a recent delivery with its request and its response."""
+    """Get a recent webhook delivery with its request and its response."""
     webhook, [delivery] = await _deliveries(call, call.parameters["id"])
     event = delivery.event
     if event is not None and (settings := definition_of(webhook.definition).webhook) and settings.secrets:
@@ -247,7 +247,7 @@ async def _request_and_inputs(
     row="schedules name",
 )
 async def resend_delivery(call: Call, body: ResendBody) -> AnyReply:
-    """Start a new execution with the request of a recent delivery, even a rejected one.
+    """Start a new execution with the request of a recent webhook delivery, even a rejected one.
 
     If the delivery's execution may have sent a write, the response is 409 with the code `consent_required`, unless
     `repeat_writes` is set.
@@ -270,7 +270,7 @@ async def resend_delivery(call: Call, body: ResendBody) -> AnyReply:
     is_dry_run=True,
 )
 async def listen_for_test_call(call: Call, body: ListenBody) -> TestCallResponse:
-    """Create a temporary URL that captures requests for 10 minutes, as sample data. It starts nothing."""
+    """Create a temporary webhook URL that captures requests for 10 minutes, as sample data. It starts nothing."""
     if body.webhook is not None:
         await _webhook(call, body.webhook)
     token, caller = token_hex(16), call.caller

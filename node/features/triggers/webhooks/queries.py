@@ -61,7 +61,7 @@ class ListDeliveries(Query[list[DeliveryView]], frozen=True, tag=13):
         response = row.response
         if not is_workflow_visible(leader, row):  # The response's content comes from the execution.
             status, response = "", response and DeliveryResponse(response.status)
-        # Without its workflow, as below feature level 20, it is unknown who may read a request.
+        # A row of release 0.22.0 has no workflow, so it is unknown who may read its request.
         event = row.event if self.id is not None and row.event and row.workflow else None
         return DeliveryView(
             id,

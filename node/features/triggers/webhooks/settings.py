@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from node.api.auth.origins import normalize_origin
-from node.api.senders.signatures import SignatureScheme, check_scheme, is_released_scheme
+from node.api.senders.signatures import SignatureScheme, check_scheme
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
@@ -19,10 +19,10 @@ SECRETS_MAX: Final = 5
 ORIGINS_MAX: Final = 50
 EXPRESSION_CHARS_MAX: Final = 1000
 
-_RELEASED_FIELDS: Final = frozenset({"hook", "signed", "secret", "answer", "zone"})
-_FIELDS: Final = _RELEASED_FIELDS | {
+_FIELDS: Final = frozenset({
+    "hook", "signed", "secret", "answer", "zone",
     "methods", "cors_origins", "deduplicate_by", "retry_failed", "status", "unsigned_get",
-}  # fmt: skip
+})  # fmt: skip
 _REQUEST_NAMES: Final = frozenset({"request", "method", "headers", "query", "body"})
 
 
@@ -133,11 +133,6 @@ def _check_signature(when: Mapping[str, Any]) -> None:
             "when.secret",
             f"must be the name of a secret, or a list of up to {SECRETS_MAX} names during a rotation",
         )
-
-
-def is_released_webhook(when: Mapping[str, Any]) -> bool:
-    """Return whether release 0.22.0 understands all of a webhook's settings."""
-    return when.keys() <= _RELEASED_FIELDS and ("signed" not in when or is_released_scheme(when["signed"]))
 
 
 def with_default_secret(when: Mapping[str, Any], name: str) -> dict[str, Any]:

@@ -48,6 +48,7 @@ from node.coordinator.state.executions.journal import (
 )
 from node.coordinator.state.executions.scopes import held_bytes, scopes_of, times_migrated
 from node.coordinator.state.flow_control.slots import workflow_slot_key
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import index_all_slots
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
@@ -57,7 +58,6 @@ from node.features.workflows.migrations.inputs import MigratedInputs, with_defau
 from node.features.workflows.migrations.sagas import move_deadline, register_gained
 from node.features.workflows.migrations.version_diff import VersionPair
 from node.language.messages import TRY_BITS, try_number_of
-from node.schema.feature_levels import LEVEL_0_23
 
 
 def pause_for_migration(t: Transition, x: Execution) -> None:
@@ -349,8 +349,8 @@ def _update_references(t: Transition, x: Execution, versions: VersionPair) -> No
                     child.parent = replace(child.parent, segment=at, attempt=attempt.number)
             elif attempt.dead:
                 dead_letter, queue = dead_letters.letters[attempt.dead], versions.new.program.queues[at]
-                # From feature level 20 on, the dead letter still names the version in which the step failed.
-                version = dead_letter.workflow_version if t.state.level >= LEVEL_0_23 else x.workflow_version
+                # The dead letter still names the version in which the step failed.
+                version = x.workflow_version if level_19.applies(t.state) else dead_letter.workflow_version
                 dead_letters.renew(replace(dead_letter, segment=at, queue=queue, workflow_version=version))
 
 

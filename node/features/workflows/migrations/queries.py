@@ -204,7 +204,6 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
     tenant, name = own_tenant(), request.workflow_id
     leader.authorizer.check_workflow(name)
     leader.authorizer.check_intervention(name)
-    leader.commands.check_level(CreateMigration.feature_level)
     await _check_listed_executions(leader, request)
     state = leader.state
     version = leader.workflows.version_for_start(tenant, name, request.to)

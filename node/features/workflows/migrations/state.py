@@ -287,7 +287,7 @@ class MigrationItem(Struct, frozen=True, array_like=True):
     number: int
     given: MigratedInputs | None = None
     refusal: MigrationFinding | None = None
-    replayed: ReplayedCalls | None = None  # Set for a workflow function, from feature level 20 on.
+    replayed: ReplayedCalls | None = None  # Set for a workflow function.
 
 
 class MoveExecutions(InternalCommand, frozen=True, tag=322):

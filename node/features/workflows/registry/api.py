@@ -63,9 +63,8 @@ from node.features.workflows.registry.responses import (
     WorkflowVersions,
 )
 from node.features.workflows.registry.signed_files import parse_signed_file
-from node.features.workflows.registry.signing_keys import add_key, check_level, list_keys, remove_key
+from node.features.workflows.registry.signing_keys import add_key, list_keys, remove_key
 from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
-from node.schema.feature_levels import LABELS_LEVEL
 from node.schema.json_fields import Doc, from_fields
 from node.schema.pages import Page
 
@@ -158,16 +157,6 @@ async def register(call: Call, body: RegisterBody) -> Response[WorkflowResponse]
             await _check_preconditions(call, workflow_id, body)
         if body.signatures:  # Show approvers the file's content and its signers.
             call.request.taken = msgspec_json.encode(body)
-        # A leader on an older release may execute it.
-        if call.node.level() < LABELS_LEVEL and call.request.taken:
-            body_fields = msgspec_json.decode(call.request.taken, type=dict[str, Raw])
-            if not body_fields.keys().isdisjoint(RegistrationOptions.__struct_fields__):
-                known = {
-                    name: value
-                    for name, value in body_fields.items()
-                    if name not in RegistrationOptions.__struct_fields__
-                }
-                call.request.taken = msgspec_json.encode(known)
         raise
     return Response(
         WorkflowResponse.of(view),
@@ -209,7 +198,6 @@ async def _resolve_signed(call: Call, fields: RegisterBody) -> RegisterBody:
         )
     if not fields.signatures:
         raise _missing("signatures", "are required with `file`; send an unsigned workflow as `workflow`")
-    check_level(call)
     signers = await call.call_leader(VerifySignatures(fields.file, fields.signatures))
     signed = await call.server.bodies.decode(len(fields.file), lambda: parse_signed_file(fields.file))
     await check_depth(signed.payload, call.node.settings.json_depth_max - 1)

@@ -25,7 +25,7 @@ from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.engine import RegistrationOptions, WorkflowView
 from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
 from node.features.workflows.registry import state
-from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
+from node.features.workflows.registry.signed_files import parse_signed_file
 from node.features.workflows.registry.state import SIGNERS, SigningKey
 from node.identity.sshsig import SshFormatError, SshSignature, fingerprint, read_signatures
 from node.schema.json_fields import Flattened, schema_name
@@ -41,7 +41,7 @@ signatures_max: Final = 16
 class GetVersionUpTo(Query[WorkflowView], frozen=True):
     """Returns the highest version up to this number. Raises `NotFound`.
 
-    From feature level 10 on, version numbers can have gaps.
+    Version numbers can have gaps.
     """
 
     method = "engine.version_up_to"
@@ -84,7 +84,6 @@ class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
     comment: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SigningKeyView:
-        leader.commands.check_level(state.AddSigningKey.feature_level)  # Check before requesting approval.
         leader.authorizer.check(TENANT)
         _check_approved(leader)
         command = state.AddSigningKey(
@@ -193,16 +192,12 @@ async def _signers_of(leader: Coordinator, file: bytes, texts: Sequence[str]) ->
                 "signer_unknown", path, _unknown_key_message(leader, tenant, key_fingerprint)
             )
         if not await asyncio.to_thread(signature.is_valid_for, file):
-            how = await asyncio.to_thread(explain_mismatch, file, signature)
-            why = (
-                f"when it was signed, {how}"
-                if how
-                else "it was changed after signing, or the signature belongs to another file"
-            )
             raise _signature_error(
                 "signature_mismatch",
                 path,
-                f"this file differs from the one that {names[key_fingerprint]} signed: {why}",
+                f"this file differs from the one that {names[key_fingerprint]} signed: it was changed after signing, "
+                "or the signature belongs to another file. Git and editors can change line endings; `-text` in "
+                ".gitattributes stops git from doing so",
             )
         found.add(names[key_fingerprint])
     return tuple(sorted(found))

@@ -15,7 +15,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
-from node.errors import AgreementNeeded, Conflict
+from node.errors import AgreementNeeded
 from node.features.workflows.registry.queries import (
     AddSigningKeyMutation,
     ListSigningKeys,
@@ -23,7 +23,6 @@ from node.features.workflows.registry.queries import (
     SigningKeyView,
 )
 from node.identity.sshsig import SshFormatError, fingerprint, read_key
-from node.schema.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.schema.json_fields import Doc, Envelope, JsonName
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@+-]{0,99}")
@@ -34,15 +33,6 @@ class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
     """A signing key to add. `key` is an SSH public key, in the format of a `.pub` file."""
 
     key: Annotated[str, Meta(max_length=16_384)]
-
-
-def check_level(call: Call) -> None:
-    """Raise `Conflict` if the feature level is too low, because an older leader does not know these requests."""
-    if call.node.level() < SIGNED_WORKFLOWS_LEVEL:
-        raise Conflict(
-            f"signed workflows require cluster feature level {SIGNED_WORKFLOWS_LEVEL}: first upgrade the "
-            "nodes that `status` lists"
-        )
 
 
 @Route(
@@ -56,8 +46,6 @@ def check_level(call: Call) -> None:
 async def list_keys(call: Call) -> Annotated[list[SigningKeyView], Envelope("SigningKeys", "keys")]:
     """List the keys that may sign the tenant's workflows."""
     call.query()
-    if call.node.level() < SIGNED_WORKFLOWS_LEVEL:
-        return []
     return await call.call_leader(ListSigningKeys(call.caller.tenant))
 
 
@@ -81,7 +69,6 @@ async def add_key(call: Call) -> SigningKeyView:
         key, comment = read_key(fields.key)
     except SshFormatError as error:
         raise invalid_value("key", str(error)) from None
-    check_level(call)
     return await call.call_leader(
         AddSigningKeyMutation(call.caller.tenant, name, fingerprint(key.blob), key.type, comment)
     )
@@ -110,7 +97,6 @@ async def remove_key(
     """Remove a signing key. Versions that are already registered are not affected."""
     if chosen is not None and not _FINGERPRINT.fullmatch(chosen):
         raise invalid_query("fingerprint", "must be SHA256: followed by 43 characters, with + written as %2B")
-    check_level(call)
     await call.call_leader(RemoveSigningKeyMutation(call.caller.tenant, _name(call), chosen or ""))
 
 

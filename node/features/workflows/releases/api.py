@@ -111,7 +111,7 @@ class CompatibilityBody(Struct, frozen=True, forbid_unknown_fields=True):
     is_region_local=True,
 )
 async def get_labels(call: Call) -> WorkflowLabels:
-    """Get a workflow's labels, the history of their moves, and its release."""
+    """Get a workflow's labels, the history of their moves, and its canary release."""
     return labels_response(await call.call_leader(q.GetLabels(_id(call))))
 
 
@@ -178,7 +178,7 @@ async def release(call: Call, body: ReleaseBody) -> WorkflowLabels:
     resource=CHECKED_ON_LOOKUP,
 )
 async def hold(call: Call, body: SteerBody) -> WorkflowLabels:
-    """Pause a release at its current share. It can still roll back automatically."""
+    """Pause a canary release at its current share. It can still roll back automatically."""
     return await _steer(call, body, hold=True)
 
 
@@ -191,7 +191,7 @@ async def hold(call: Call, body: SteerBody) -> WorkflowLabels:
     resource=CHECKED_ON_LOOKUP,
 )
 async def advance_release(call: Call, body: SteerBody) -> WorkflowLabels:
-    """Resume a paused release, or advance a running release to its next stage or its end immediately."""
+    """Resume a paused canary release, or advance a running one to its next stage or its end immediately."""
     return await _steer(call, body, hold=False)
 
 
@@ -210,7 +210,7 @@ async def _steer(call: Call, body: SteerBody, *, hold: bool) -> WorkflowLabels:
     resource=CHECKED_ON_LOOKUP,
 )
 async def rollback(call: Call, body: RollbackBody) -> WorkflowLabels:
-    """Point `live` to its previous version, even during a release.
+    """Roll back: point `live` to its previous version, even during a canary release.
 
     Running executions keep their version.
     """

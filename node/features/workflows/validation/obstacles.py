@@ -30,7 +30,6 @@ from node.language.steps.url_rules import UrlRefused, check_url, refusal_without
 from node.language.v2.shapes import has_template
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.http import request_url_of
-from node.schema.feature_levels import COST_LEVEL
 from node.worker.capabilities import WorkerCapabilities
 
 _NODES_NAMED: Final = 3
@@ -80,8 +79,7 @@ class ObstacleChecker:
             self._check_step(step, workers, all_workers)
         for python in python_steps(plan):
             self._check_workers(all_workers, partial(_missing_field_findings, python))
-        if cluster.level >= COST_LEVEL:
-            self._check_sizes()
+        self._check_sizes()
 
     def _check_sizes(self) -> None:
         places = {step.id: f"nodes[{step.index}].policy" for step in self._plan.definition.steps}
@@ -91,11 +89,7 @@ class ObstacleChecker:
     def _check_level(self) -> None:
         for need in feature_requirements_of(self._plan.definition, self._plan.control()):
             if need.level > self._cluster.level:
-                outdated = [
-                    id
-                    for id, language_version in sorted(self._cluster.levels.items())
-                    if language_version < need.level
-                ]
+                outdated = [id for id, level in sorted(self._cluster.levels.items()) if level < need.level]
                 advice = (
                     f"Upgrade {self._describe_nodes(outdated)}."
                     if outdated

@@ -34,7 +34,6 @@ from node.language.policies.node_labels import placeholder_step_type
 from node.language.steps.base import StepType
 from node.language.v2.child_workflows import static_child_target, static_workflow_id
 from node.language.v2.shapes import has_template
-from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 children_max: Final = 50
@@ -173,8 +172,6 @@ class _Preflight:
             )
             return
         pin = None if called is None else called[1] or LIVE  # None means that any version will do.
-        if isinstance(pin, str) and self._cluster.level < LABELS_LEVEL:
-            pin = None
         found = await self._child(name, pin)
         if isinstance(found, NotFound):
             if pin is not None and isinstance(await self._child(name, None), tuple):

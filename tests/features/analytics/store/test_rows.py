@@ -116,9 +116,9 @@ def test_a_task_that_was_lost_names_the_node_that_had_it():
 
 
 @pytest.mark.parametrize(
-    ("level", "expected"), [(LEVEL, {"queued": 2, "limited": 6, "ran": 1}), (12, {"queued": 8, "ran": 1})]
+    ("level", "expected"), [(LEVEL, {"queued": 2, "limited": 6, "ran": 1}), (1, {"queued": 8, "ran": 1})]
 )
-def test_slot_waits_are_distinguished_from_worker_waits_from_feature_level_13(level, expected):
+def test_slot_waits_are_distinguished_from_worker_waits_except_at_level_1(level, expected):
     plan = chain(1, level=2, policy=StepPolicy(concurrency=Concurrency(1)))
     machine = machine_of(plan, level)
     first, second = machine.start(plan, "a"), machine.start(plan, "b")
@@ -144,7 +144,7 @@ def test_step_rate_limits_and_workflow_concurrency_limits_count_as_limited_time(
 
 @pytest.mark.parametrize(
     ("level", "expected"),
-    [(LEVEL, {"queued": 3, "waited": 60, "ran": 1}), (12, {"queued": 1, "waited": 62, "ran": 1})],
+    [(LEVEL, {"queued": 3, "waited": 60, "ran": 1}), (1, {"queued": 1, "waited": 62, "ran": 1})],
 )
 def test_a_signal_is_waited_for_until_it_comes(level, expected):
     plan = chain(1, effect="wait")

@@ -160,10 +160,3 @@ async def test_a_job_waits_for_the_process_that_has_cached_its_expensive_timelin
     first = asyncio.create_task(replays.run_job(Probe(id, timeline_s=0.1, own_s=1.0)))
     await asyncio.sleep(0)
     assert await replays.run_job(Probe(id)) == await first
-
-
-async def test_below_its_feature_level_nothing_is_recorded_and_no_process_starts() -> None:
-    async with v2(level=14) as bench:
-        with pytest.raises(NotRecorded, check=transcribed("15")):
-            await bench.engine.singleton(RecordingJobPool).run_job(Probe((await bench.run(SUM)).id))
-        assert bench.engine.singleton(RecordingJobPool).figures()["processes"] == 0

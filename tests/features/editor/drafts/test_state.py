@@ -12,6 +12,7 @@ from node.authorization.caller import person_of
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import DraftLimits, Limits
 from node.errors import NotFound
 from node.features.editor.drafts import queries
@@ -96,7 +97,7 @@ def test_a_draft_expires_thirty_days_after_its_last_change():
 
 async def test_an_expired_draft_is_hidden_and_the_leader_deletes_it(tmp_path: Path):
     settings = Settings(limits=Limits(drafts=DraftLimits(keep_s=0.0)))
-    async with running(tmp_path, {}, settings=settings, level=6) as rig:
+    async with running(tmp_path, {}, settings=settings, level=LEVEL) as rig:
         ask = engine_of(rig.engine).call_leader
         await ask(queries.PutDraftMutation("t", "ann", "a", "r1", None, ABOUT, b"\x01"))
         assert (await ask(queries.ListDrafts("t", "ann"))).drafts == []

@@ -13,11 +13,7 @@ from typing import Any
 import pytest
 
 from node.api.responses.render import to_json_data
-from node.coordinator.compiler import language_compiler
-from node.features.editor.test_runs.planning.sample_definition import build_sample_run
-from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.sample_runs.local import run_sample
-from node.schema.feature_levels import TEMPLATES_LEVEL
 from tests.features.editor.test_runs.conftest import EditorClient
 from tests.features.editor.test_runs.sampled_flows import NIGHT, ORDERS, flow, hostile, post, step
 from tests.support.nodes.embedded_node import run_cli
@@ -107,11 +103,6 @@ def test_an_invalid_sample_is_rejected_and_other_executions_have_no_verdict(benc
     other = bench.post("executions", workflow=flow(step("n", "number", value=1)), tags=tags, wait_s=30)
     with SyncClient(bench.node.address) as client, pytest.raises(ApiError, check=transcribed()):
         client.test_runs.verdict(other["id"])
-
-
-def test_a_sample_run_requires_the_templates_feature_level() -> None:
-    definition = json.dumps(build_sample_run(ORDERS, read_sample(NIGHT)).definition).encode()
-    assert max(need.level for need in language_compiler()(definition).needs) == TEMPLATES_LEVEL
 
 
 @pytest.mark.slow

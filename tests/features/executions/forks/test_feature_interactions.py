@@ -1,4 +1,4 @@
-"""Tests forks from events together with migrations, budgets, change requests, older nodes and missing data."""
+"""Tests forks from events together with migrations, budgets, change requests and missing data."""
 
 import random
 
@@ -134,15 +134,6 @@ async def test_a_fork_waits_for_approval_but_its_dry_run_does_not(tmp_path):
         assert (status, forecast["lines"]) == (200, [transcribed(), "runs one"])
         assert "waits_for" in (await request_as(node, EVE, "POST", path, {"at": 2}))[1]
         assert node.v2.engine.state.accepted == 1
-
-
-async def test_options_that_older_nodes_would_ignore_need_the_feature_level(tmp_path):
-    async with approvals_node(tmp_path, level=14) as node:
-        path = await forking(node)
-        for body in ({"at": 2}, {"from_step": "one", "paused": True}, {"from_step": "one", "dry_run": True}):
-            status, problem = await request_as(node, ADA, "POST", path, body)
-            assert (status, problem["detail"]) == (409, transcribed("15"))
-        assert (await request_as(node, ADA, "POST", path, {"from_step": "one"}))[0] < 300
 
 
 async def test_a_request_repeated_while_its_fork_is_computed_creates_no_second_fork(tmp_path, monkeypatch):

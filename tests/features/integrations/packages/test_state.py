@@ -8,6 +8,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.resources.connections import StoredConnection
 from node.coordinator.state.resources.packages import StoredPackage, Wheel
 from node.coordinator.state.resources.vault import VaultRow
@@ -19,7 +20,7 @@ from node.language.packages.descriptions import (
     PackageDescription,
     StepTypeDescription,
 )
-from node.schema.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.references import manifest_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, put
@@ -106,7 +107,7 @@ def test_a_connection_blocks_removal_of_the_last_version_that_has_its_type():
 
 def test_only_old_workflow_versions_are_dropped_with_a_package_and_rollbacks_skip_them():
     machine, removal, dropping = Machine(), RemovePackage("acme==1"), DropVersionsWith("acme==1", "order")
-    machine.state.level = PACKAGES_LEVEL
+    machine.state.level = LEVEL
 
     def register(steps: int, *pins: str, hold: bool = False) -> None:
         plan, how = replace(chain(steps), packages=pins), RegistrationDetails(b"%d" % steps, hold=hold)

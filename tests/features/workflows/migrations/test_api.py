@@ -252,12 +252,6 @@ async def test_only_a_dry_run_is_exempt_from_four_eyes_approval(node, client):
     await until(lambda: live(node)[0].workflow_version == 2)
 
 
-async def test_migrations_require_the_cluster_feature_level(tmp_path):
-    async with approvals_node(tmp_path, level=9) as node:
-        status, problem = await request_as(node, "olga operators", "POST", PATH, ALL)
-    assert (status, problem["detail"]) == (409, transcribed("10"))
-
-
 async def test_a_saga_is_migrated_and_forked_only_outside_of_its_cleanup(node, client):
     steps = [value("a", "1", {"policy": {"undo": "undo"}}), value("b"), signal("go"), signal("undo")]
     for more in ([], [value("new")]):

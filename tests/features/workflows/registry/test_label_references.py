@@ -120,17 +120,6 @@ async def test_a_rule_about_a_workflow_holds_for_schedules_of_its_labels(node: A
         await do(node, "PUT", "/v1/schedules/s", {**named, "when": YEARLY}, status=403)
 
 
-async def test_a_schedule_has_no_label_while_older_members_could_not_read_it(tmp_path: Path) -> None:
-    async with approvals_node(tmp_path, level=9) as node:
-        await register(node, "order", giving(1))
-        for named in ({"workflow": "order@staging"}, {"workflow": "order", "tell": "order@1"}):
-            _, answer = await request_as(
-                node, "ada admins", "PUT", "/v1/schedules/s", {**named, "when": YEARLY}
-            )
-            assert answer["detail"] == transcribed("10")
-        await do(node, "PUT", "/v1/schedules/s", {"workflow": "order@1", "when": YEARLY})
-
-
 async def test_the_original_route_starts_the_live_version_and_counts_for_a_release(
     node: ApprovalsNode,
 ) -> None:

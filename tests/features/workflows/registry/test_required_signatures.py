@@ -358,18 +358,6 @@ async def test_why_accepts_signers(node: ApprovalsNode) -> None:
         assert (await art.access.why("workflows:write", secret="db"))["answer"] == "yes"
 
 
-async def test_signatures_require_feature_level_7(tmp_path: Path, keys: Keys) -> None:
-    async with approvals_node(tmp_path, level=6) as node:
-        for method, path, body in (
-            ("PUT", "/v1/access/rules", {"text": SIGNED}),
-            ("POST", "/v1/access/keys/ann", {"key": keys.ann.public}),
-            ("POST", "/v1/workflows", signed(1, keys.ann)),
-        ):
-            assert (await request_as(node, ROOT, method, path, body))[1]["detail"] == transcribed("7")
-        assert await done(node, ROOT, "GET", "/v1/access/keys") == {"keys": []}
-        await register(node, {"workflow": workflow()}, 201)
-
-
 async def test_an_approver_is_warned_when_a_step_declassifies_data(node: ApprovalsNode) -> None:
     await register(node, {"workflow": workflow(1)})
     await rules(node, FOUR_EYES)

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 from node.errors import RequestInvalid
-from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
+from node.features.workflows.registry.signed_files import parse_signed_file
 from node.identity.sshsig import SshFormatError, fingerprint, read_key, read_signatures
 from tests.support.system.ssh_keys import NAMESPACE, Key, armored, blob_of, ssh_keygen, strings
 from tests.transcripts import Transcribed, transcribed
@@ -155,29 +155,6 @@ def test_a_private_key_stays_with_the_client_and_is_in_no_error(keys: dict[str, 
             assert not any(line in str(error.value) for line in lines)
     with pytest.raises(ValueError, check=transcribed()):
         signed_fields(private.encode(), [signature])
-
-
-@pytest.mark.parametrize(
-    ("signed", "sent"),
-    [
-        (FILE, FILE.replace(b"\n", b"\r\n")),
-        (FILE.replace(b"\n", b"\r\n"), FILE),
-        (FILE, codecs.BOM_UTF8 + FILE),
-        (codecs.BOM_UTF8 + FILE, FILE),
-        (FILE, FILE[:-1]),
-        (FILE[:-1], FILE),
-        (FILE, FILE.decode().replace("\n", "\r\n").encode("utf-16")),
-    ],
-)
-def test_changes_by_git_or_an_editor_are_diagnosed(keys: dict[str, Key], signed: bytes, sent: bytes) -> None:
-    [signature] = read_signatures(keys["ed25519"].sign(signed))
-    assert not signature.is_valid_for(sent)
-    assert explain_mismatch(sent, signature) == transcribed()
-    assert (
-        explain_mismatch(sent.replace(b"f", b"F"), signature)
-        == explain_mismatch(b"\xff" + sent, signature)
-        == ""
-    )
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,6 @@ from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.releases_rig import FAILS, HANGS, refused, workflow_calling, workflow_returning
 from tests.support.system.ssh_keys import Key
 from tests.transcripts import transcribed
-from tests.unit.coordinator.rig import raise_level
 from tests.waiting import until
 from thaiyyal.client import Start
 
@@ -102,20 +101,6 @@ async def test_version_numbers_continue_after_a_delete(node, art):
     assert (status, answer["version"]) == (201, 3)
     listed = (await request_as(node, ART, "GET", f"{ORDER}/versions"))[1]
     assert ([each["version"] for each in listed["versions"]], listed["next_before"]) == ([3], None)
-
-
-async def test_equivalent_versions_from_before_the_feature_level_are_recognized(tmp_path):
-    async with approvals_node(tmp_path, level=9) as node, node.client("art", "authors") as art:
-        for number in (1, 2):
-            await register(art, workflow_returning(number))
-        for call in (
-            register(art, workflow_returning(3), stage=True),
-            art.releases.rollback("order"),
-            gets(art, "order@a"),
-        ):
-            assert await refused(call, "conflict") == transcribed("10")
-        await raise_level(node.v2.engine, 10)
-        assert (await register(art, workflow_returning(1, viewport={}))).version == await gets(art) == 1
 
 
 async def test_if_version_detects_a_return_to_an_older_version(art):

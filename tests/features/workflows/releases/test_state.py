@@ -11,12 +11,12 @@ from node.coordinator.run.commands import workflows
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import decode_execution
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor, draw_of, resolve
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases import state as r
 from node.language.messages import Concurrency
-from node.schema.feature_levels import RECORDING_LEVEL
 from tests.unit.coordinator.plans import Machine, chain, done, failed, put
 from tests.unit.coordinator.plans import start as starting
 
@@ -32,7 +32,7 @@ def register(m, place, *, id="w", **how):
 def releasing(*shares):
     """Start a release from version 1 to the one-step version 2. Return the state machine and the workflow."""
     m = Machine(*PLANS)
-    m.state.level = 10
+    m.state.level = LEVEL
     register(m, 1)
     register(m, 0, hold=True)
     m.do(r.BeginRelease("w", "live", 1, ANN, 2, ReleaseTerms(shares, 60.0, 1), OutcomeTally(5, took={5: 5})))
@@ -48,14 +48,14 @@ def judged(m, action, after=0.0):
     return not isinstance(m.do(command, after=after).answers[0], CommandRefused)
 
 
-def test_below_the_feature_level_the_newest_version_is_live_and_can_later_be_rolled_back():
+def test_at_level_1_the_newest_version_is_live_and_can_later_be_rolled_back():
     m = Machine(*PLANS)
-    m.state.level = 9
+    m.state.level = 1
     for place in (0, 1, 0):
         m.do(c.RegisterWorkflow("w", PLANS[place].hash, "", ""))
     workflow = m.state.workflows["w"]
     assert (workflow.current.version, workflow.labels, workflow.moves) == (2, None, [])
-    m.state.level = 10
+    m.state.level = LEVEL
     m.do(r.RollBack("w", "live", 2, ANN))
     assert workflow.current.version == 1
 
@@ -81,10 +81,8 @@ def test_each_execution_counts_once_and_only_those_of_the_label():
     )
 
 
-@pytest.mark.parametrize("level", [RECORDING_LEVEL - 1, RECORDING_LEVEL])
-def test_a_queued_execution_counted_as_slow_takes_no_slot_from_a_start_in_the_same_batch(level):
+def test_a_queued_execution_counted_as_slow_takes_no_slot_from_a_start_in_the_same_batch():
     m, _ = releasing(10_000)
-    m.state.level = level
     queueing = replace(chain(6), concurrency=Concurrency(1))
     rejecting = replace(chain(7), concurrency=Concurrency(2, None, "reject"))
     m.do(put(queueing), put(rejecting))
@@ -93,7 +91,7 @@ def test_a_queued_execution_counted_as_slow_takes_no_slot_from_a_start_in_the_sa
     fx = m.do(r.CountSlow(["waits"]), starting(rejecting, "new"))
     assert not isinstance(fx.answers[1], CommandRefused)
     images = [move for recording, _, move in fx.moves if recording == waits.recording]
-    assert [decode_execution(each.record).release for each in images] == [0] * (level == RECORDING_LEVEL)
+    assert [decode_execution(each.record).release for each in images] == [0]
 
 
 def test_a_release_watches_one_more_interval_after_all_starts_have_moved():

@@ -12,25 +12,24 @@ from node.language.plan import compile_plan
 from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 
-TITLED = {
+NEW_SYNTAX = {
     "language": 2,
-    "inputs": {"n": {"title": "N"}},
-    "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}],
+    "nodes": [{"id": "a", "type": "counter", "data": {"operation": "increment", "shared": False}}],
 }
 
 
-async def test_a_title_of_an_input_waits_for_the_feature_level() -> None:
+async def test_new_syntax_waits_for_the_feature_level() -> None:
     old = CandidateWorker("old", None, {}, None)
     situation = ClusterReadiness(
-        takers=[old], means=[], leader=old, level=5, levels={"old": 5, "new": 6},
+        takers=[old], means=[], leader=old, level=20, levels={"old": 20, "new": 21},
         paused_queues=[], secrets={}, encrypted_by=[], is_full=False,
     )  # fmt: skip
-    said = ObstacleChecker(compile_plan(load(TITLED)), situation, names_nodes=True)
+    said = ObstacleChecker(compile_plan(load(NEW_SYNTAX)), situation, names_nodes=True)
     assert [(found.path, found.advice) for found in said.obstacles] == [
-        ("inputs.n.title", "Upgrade node old.")
+        ("nodes[0].data.shared", "Upgrade node old.")
     ]
     assert [found.code for found in said.unchecked] == ["earlier_release"]
-    async with v2(level=5) as it:
-        for attempt in (it.start(TITLED), it.register("titled", TITLED)):
-            with pytest.raises((Conflict, Unavailable), check=transcribed("title", "6")):
+    async with v2(level=20) as it:
+        for attempt in (it.start(NEW_SYNTAX), it.register("new", NEW_SYNTAX)):
+            with pytest.raises((Conflict, Unavailable), check=transcribed("shared", "21")):
                 await attempt

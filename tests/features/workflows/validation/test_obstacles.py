@@ -12,7 +12,7 @@ from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.worker.capabilities import HttpClientCapabilities, WorkerCapabilities
 from tests.features.editor.test_runs.builders import build_workflow
-from tests.features.workflows.validation.test_feature_level import TITLED
+from tests.features.workflows.validation.test_feature_level import NEW_SYNTAX
 from tests.support.samples.package_descriptions import acme, querying
 from tests.transcripts import Transcribed, transcribed
 
@@ -30,7 +30,7 @@ def obstacles_for(
     The cluster has one node for each item of `means`, named n0, n1 and so on. n0 is the leader.
     """
     takers = [CandidateWorker(f"n{at}", None, {}, at) for at in range(len(means))]
-    usual = {"takers": takers, "means": list(means), "leader": takers[0], "level": 6, "levels": {"n0": 6}}
+    usual = {"takers": takers, "means": list(means), "leader": takers[0], "level": 21, "levels": {"n0": 21}}
     calm = {"paused_queues": [], "secrets": {}, "encrypted_by": [], "is_full": False}
     found = ObstacleChecker(
         compile_plan(load(flow, packages={"acme==1": acme("1")})),
@@ -41,7 +41,7 @@ def obstacles_for(
 
 
 def test_a_feature_level_that_all_nodes_support_only_needs_waiting_for() -> None:
-    [(code, _, text)] = obstacles_for(TITLED, WorkerCapabilities(), level=5)
+    [(code, _, text)] = obstacles_for(NEW_SYNTAX, WorkerCapabilities(), level=20)
     assert (code, text) == ("feature_level", transcribed())
 
 
@@ -133,7 +133,7 @@ def test_a_connection_is_unknown_or_has_a_secret_that_a_node_cannot_decrypt() ->
 
 def test_a_step_of_a_package_needs_its_connection_and_one_node_that_has_the_package() -> None:
     def texts(**more: Any) -> str:
-        usual: dict[str, Any] = {"level": 11, "connections": {"shop": "acme"}}
+        usual: dict[str, Any] = {"connections": {"shop": "acme"}}
         return " ".join(
             text for _, _, text in obstacles_for(querying(), WorkerCapabilities(), **usual | more)
         )
@@ -143,7 +143,6 @@ def test_a_step_of_a_package_needs_its_connection_and_one_node_that_has_the_pack
     assert texts(takers=[lacking]) == transcribed("n1", "build")
     assert texts(connections={}) == transcribed("shop --type acme")
     assert texts(connections={"shop": "http"}) == transcribed("http", "acme")
-    assert texts(level=10) == transcribed("11")
 
 
 def test_the_client_field_accepts_a_connection_of_type_http() -> None:

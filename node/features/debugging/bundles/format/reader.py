@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections import OrderedDict
 from collections.abc import Mapping
 from hashlib import sha256
 from typing import Final
 
 import msgspec
+from cachetools import LRUCache
 
 from node.errors import NotFound, TooLarge
 from node.features.debugging.bundles.format import file_limits as limits
@@ -24,7 +24,7 @@ from node.language.values import Value
 plans_max: Final = 16
 """The size of the LRU cache of compiled definitions, which is shared between bundles."""
 
-_plans: OrderedDict[tuple[bytes, bytes], Plan] = OrderedDict()
+_plans: LRUCache[tuple[bytes, bytes], Plan] = LRUCache(plans_max)
 
 
 class BundleRecordingReader:
@@ -77,8 +77,6 @@ class BundleRecordingReader:
                 payload, language, self._timelines.values()
             )
             self._compiled[payload] = _plans[key] = plan
-            if len(_plans) > plans_max:
-                _plans.popitem(last=False)
         return self._compiled[payload]
 
     def decrypt(self, encoded: bytes) -> Value:

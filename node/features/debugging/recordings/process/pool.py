@@ -12,15 +12,15 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from cachetools import FIFOCache
 
-from node.errors import NotRecorded, Overloaded, Unavailable
+from node.errors import Overloaded, Unavailable
 from node.errors.serialization import deserialize_error
 from node.features.debugging.recordings.jobs import RecordingJob, job_result_type
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process.data_provider import JobDataProvider, JobResources
 from node.features.debugging.recordings.process.job_session import JobSession
 from node.features.debugging.recordings.process.messages import JobFinished
-from node.schema.feature_levels import RECORDING_LEVEL
 from node.supervision.helper_process import (
     SupervisedHelper,
 )
@@ -60,13 +60,6 @@ class _Slot:
         )
 
 
-def recording_level_error() -> NotRecorded:
-    """Return the error for a cluster whose feature level is below `RECORDING_LEVEL`."""
-    return NotRecorded(
-        f"recording executions requires cluster feature level {RECORDING_LEVEL}: upgrade all nodes first"
-    )
-
-
 class RecordingJobPool:
     """Owns the job processes and queues jobs for them."""
 
@@ -79,7 +72,7 @@ class RecordingJobPool:
         self._bulk = asyncio.Lock()
         self._bulk_waiting = 0
         self._tasks: set[asyncio.Task[JobFinished]] = set()
-        self._inexact: dict[str, None] = {}
+        self._inexact: FIFOCache[str, None] = FIFOCache(_INEXACT_MAX)
         self._totals = {"jobs_total": 0, "refused_total": 0, "seconds_total": 0.0, "inexact_total": 0}
         coordinator.close_callbacks.append(self.close)
 
@@ -122,8 +115,6 @@ class RecordingJobPool:
         self, job: RecordingJob[A], until: int | None
     ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
         found = await self._c.executions.live_or_ended(job.id)
-        if self._c.state.level < RECORDING_LEVEL:
-            raise recording_level_error()
         provider = JobDataProvider(self._c, self.resources, *found)
         session = JobSession(job, until, provider, self._note_inexact)
         deadline = asyncio.get_running_loop().time() + limits.job_s_max
@@ -203,8 +194,6 @@ class RecordingJobPool:
         if id in self._inexact:
             return
         self._inexact[id] = None
-        if len(self._inexact) > _INEXACT_MAX:
-            del self._inexact[next(iter(self._inexact))]
         self._totals["inexact_total"] += 1
         log.warning(
             "the replay of an execution does not match its history; time travel stops before that event",

@@ -13,6 +13,7 @@ from functools import cache, cached_property
 from typing import Any, Final
 
 import msgspec
+from cachetools import LRUCache
 
 from node.cluster.classified_data import ReleasedKeys
 from node.coordinator.state.executions.recordings import RecordingPart
@@ -56,9 +57,9 @@ from node.values.references import REFERENCE_MARKER, PayloadReference, replace_r
 GONE: Final = "[a large value that is no longer stored]"
 """The mask that is reported when a missing payload has been replaced by its name."""
 _LOCKS_MAX: Final = 5_000  # per request: about 0.1 s of work for the leader
-_PLANS_MAX: Final = 8
+PLANS_MAX: Final = 8
 
-PlanCache = dict[tuple[bytes, tuple[str, ...]], Plan]
+PlanCache = LRUCache[tuple[bytes, tuple[str, ...]], Plan]
 """Compiled plans, by definition and the pins of its installed packages."""
 
 
@@ -113,10 +114,8 @@ class ClusterRecordingReader:
             language = _language(pins_in(payload))
             key = payload, tuple(package.pin for package in language.packages)
             timelines = (cached.timeline for cached in self._used.values())
-            plan = self._plans.pop(key, None) or compile_for_inspection(payload, language, timelines)
+            plan = self._plans.get(key) or compile_for_inspection(payload, language, timelines)
             self._compiled[payload] = self._plans[key] = plan
-            if len(self._plans) > _PLANS_MAX:
-                del self._plans[next(iter(self._plans))]
         return self._compiled[payload]
 
     def source(self, id: str) -> RecordingSource:

@@ -27,7 +27,7 @@ from node.features import schema
 from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process.messages import JobFinished, JobRequest
-from node.features.debugging.recordings.process.reader import ClusterRecordingReader, PlanCache
+from node.features.debugging.recordings.process.reader import PLANS_MAX, ClusterRecordingReader, PlanCache
 from node.features.debugging.recordings.process.timeline_cache import TimelineCache
 from node.supervision.framing import (
     read_from_node,
@@ -82,7 +82,7 @@ def main() -> None:
     logging.disable()  # silence `log` steps
     sys.setrecursionlimit(_FRAMES_MAX)
     gc.set_threshold(50_000, _NEVER, _NEVER)
-    timelines, plans = TimelineCache(), PlanCache()
+    timelines, plans = TimelineCache(), PlanCache(PLANS_MAX)
     report_ready()
     for number in count(1):
         write_to_node(_run_job(msgspec.msgpack.decode(read_from_node(), type=JobRequest), timelines, plans))

@@ -18,9 +18,8 @@ from node.authorization.permissions import Permission
 from node.cluster.background import BackgroundService
 from node.cluster.payloads.offload import offload_if_large
 from node.coordinator.engine import FULL_TEST_RUN, TERMINAL, TEST_RUN_TAG, StartRequest
-from node.errors import AgreementNeeded, Conflict, NotFound, ThaiyyalError
+from node.errors import AgreementNeeded, NotFound, ThaiyyalError
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict
-from node.schema.feature_levels import TEMPLATES_LEVEL
 from node.schema.json_fields import Doc
 from node.telemetry.trace_ids import current_trace
 
@@ -88,11 +87,6 @@ async def start_sample_run(
         await call.check_inline_workflow()
     except AgreementNeeded as error:
         approval_needed = error  # validate first, so that nobody is asked to approve an invalid request
-    if call.node.level() < TEMPLATES_LEVEL:
-        raise Conflict(
-            f"a test run with sample data requires cluster feature level {TEMPLATES_LEVEL}: first upgrade "
-            "the nodes that `status` lists; `run --samples FILE --local` needs no node"
-        )
     definition, inputs = await call.node.service(SampleRunBuilder).on_sample(call, workflow, sample)
     if approval_needed is not None:
         raise approval_needed
@@ -122,7 +116,7 @@ async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> S
     """
     with with_read_permission(call):
         view = await call.node.engine.get(execution_id, wait_s=wait_s)
-        if not {TEST_RUN_TAG, SAMPLE_TAG} <= view.tags.keys() or call.node.level() < TEMPLATES_LEVEL:
+        if not {TEST_RUN_TAG, SAMPLE_TAG} <= view.tags.keys():
             raise NotFound(f"execution {view.id} is not a test run with sample data, so it has no verdict")
         if view.status not in TERMINAL:
             return _pending_verdict(view.id, view.status)

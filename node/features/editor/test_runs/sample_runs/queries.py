@@ -1,4 +1,4 @@
-"""Leader queries for test runs on a sample. They require cluster feature level 16."""
+"""Leader queries for test runs on a sample."""
 
 from __future__ import annotations
 
