@@ -13,7 +13,7 @@ import thaiyyal_slack
 import thaiyyal_teams
 from tests.packages.failures import failing, is_in_doubt
 from tests.packages.servers.scripted import scripted
-from thaiyyal import ConnectionFailed, StepFailed
+from thaiyyal import StepFailed
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_kit.retry_after import requested_delay_s
 
@@ -75,27 +75,6 @@ async def test_every_package_passes_on_the_requested_delay(step_type):
                 with pytest.raises(StepFailed) as caught:
                     await run(ctx=Context(attempt=attempt))
                 assert (caught.value.retryable, caught.value.retry_after_s) == (True, 7)
-
-
-async def test_the_packages_work_with_the_exceptions_of_release_0_22(monkeypatch):
-    def old_step_failed(self, message, *, code="step_failed", retryable=True):
-        self.message, self.code, self.retryable = message, code, retryable
-
-    def old_connection_failed(self, message, *, field="", code="connection_failed", retryable=True):
-        old_step_failed(self, message, code=code, retryable=retryable)
-
-    monkeypatch.delattr(StepFailed, "retry_after_s")
-    monkeypatch.setattr(StepFailed, "__init__", old_step_failed)
-    monkeypatch.setattr(ConnectionFailed, "__init__", old_connection_failed)
-    async with service("slack.post") as (server, run):
-        server.headers = {"retry-after": "7"}
-        for server.status, code in (
-            (429, "rate_limited"),
-            (503, "outcome_unknown"),
-            (None, "outcome_unknown"),
-        ):
-            with failing(code):
-                await run()
 
 
 @pytest.mark.parametrize("step_type", ["graphql.query", "graphql.mutate"])

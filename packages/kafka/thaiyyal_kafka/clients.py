@@ -70,9 +70,9 @@ class Sender(_Served):
         """Queue a message, and return a future of `(error or None, message)`. If this raises, nothing was sent."""
         report = self._loop.create_future()
 
-        def settle(*told: object) -> None:
+        def settle(*outcome: object) -> None:
             if not report.done():
-                report.set_result(told)
+                report.set_result(outcome)
 
         self._producer.produce(topic, on_delivery=partial(self._tell, settle), **parts)
         return report

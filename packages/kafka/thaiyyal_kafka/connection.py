@@ -247,8 +247,8 @@ class Kafka(_Broker):
                         raise ConnectionFailed(f"Kafka no longer accepts the login: {each.str()}")
             return answer.result()
         except KafkaException as error:
-            told = [each for each in self._errors if each.code() != KafkaError._ALL_BROKERS_DOWN]
-            why = (told or error.args)[-1].str()
+            reported = [each for each in self._errors if each.code() != KafkaError._ALL_BROKERS_DOWN]
+            why = (reported or error.args)[-1].str()
             raise refusal(error.args[0], topic) or _NoAnswer(f"Kafka does not respond: {why}") from None
         finally:
             answer.cancel()

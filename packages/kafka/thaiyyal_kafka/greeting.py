@@ -76,12 +76,12 @@ class Greeting:
         """Log in with SCRAM (RFC 5802, section 3). The library verifies the server's proof during its own login."""
         name, nonce = user.replace("=", "=3D").replace(",", "=2C"), secrets.token_hex(16)
         challenge = await self._show(f"n,,n={name},r={nonce}")
-        told = dict(part.split("=", 1) for part in challenge.split(","))
-        if not told["r"].startswith(nonce) or not 4096 <= int(told["i"]) <= iterations_max:
+        attributes = dict(part.split("=", 1) for part in challenge.split(","))
+        if not attributes["r"].startswith(nonce) or not 4096 <= int(attributes["i"]) <= iterations_max:
             raise ValueError("invalid SCRAM challenge")
-        salting = (digest, password.encode(), b64decode(told["s"]), int(told["i"]))
+        salting = (digest, password.encode(), b64decode(attributes["s"]), int(attributes["i"]))
         key = hmac.digest(await asyncio.to_thread(hashlib.pbkdf2_hmac, *salting), b"Client Key", digest)
-        final = f"c=biws,r={told['r']}"
+        final = f"c=biws,r={attributes['r']}"
         signed = f"n={name},r={nonce},{challenge},{final}".encode()
         signature = hmac.digest(hashlib.new(digest, key).digest(), signed, digest)
         proof = bytes(a ^ b for a, b in zip(key, signature, strict=True))

@@ -19,7 +19,7 @@ from thaiyyal import Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kafka.clients import Feed, Fetcher
 from thaiyyal_kafka.connection import Kafka, Offset, refusal
 from thaiyyal_kit.bounds import invalid
-from thaiyyal_kit.messages import Format, json_text_of, read_body, text_or_bytes, warning
+from thaiyyal_kit.messages import Format, json_text_of, read_body, text_or_bytes
 
 OffsetSpec: Any = admin.OffsetSpec  # type: ignore[attr-defined]
 
@@ -139,7 +139,7 @@ def _lost(loss: str, *, skip_lost: bool) -> Progress:
     """Return the warning for a lost position. Raises StepFailed unless the trigger may continue."""
     if not skip_lost:
         raise StepFailed(f"{loss}: set skip_lost, or {_ELSEWHERE}", code="position_lost", retryable=False)
-    return warning(f"{loss}. The trigger continued at the nearest offset, because skip_lost is set.")
+    return Progress(warning=f"{loss}. The trigger continued at the nearest offset, because skip_lost is set.")
 
 
 def _position_of(at: Offset, place: str) -> str:

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from thaiyyal import ConnectionFailed, StepContext, StepFailed
 from thaiyyal_kit.effects import no_effect
-from thaiyyal_kit.retry_after import retry_after_of, with_retry_after
+from thaiyyal_kit.retry_after import with_retry_after
 from thaiyyal_kit.sockets import writing
 
 
@@ -52,7 +52,7 @@ def repeating(what: str, ctx: StepContext) -> Iterator[None]:
             raise
         rejected = ConnectionFailed(f"{what} was not repeated: {error.message}", retryable=error.retryable)
         rejected.no_effect = getattr(error, "no_effect", False)
-        raise with_retry_after(rejected, retry_after_of(error)) from error
+        raise with_retry_after(rejected, error.retry_after_s) from error
 
 
 def unanswered(reason: object) -> StepFailed:

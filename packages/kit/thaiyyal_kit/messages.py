@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final, Literal, NoReturn, TypedDict
 
-from thaiyyal import Event, Progress, StepContext, StepFailed
+from thaiyyal import Event, StepContext, StepFailed
 from thaiyyal.files import in_json
 from thaiyyal_kit.bounds import invalid
 
@@ -115,14 +115,6 @@ def headers_of(ctx: StepContext, given: Mapping[str, Any] | None) -> dict[str, A
 def identity(name: object, body: bytes, *more: object) -> str | None:
     """Return an event `id`, or None if the sender set no message id. Senders reuse ids, so the body is hashed too."""
     return hashlib.sha256(ascii((name, more)).encode() + body).hexdigest()[:32] if name else None
-
-
-def warning(text: str) -> Progress:
-    """Return an event that shows a warning in the trigger's status. A 0.22.0 node can only log the warning."""
-    if hasattr(Progress, "warning"):
-        return Progress(warning=text)
-    log.warning(text)
-    return Progress()
 
 
 def json_text_of(body: bytes | None) -> dict[str, Any]:

@@ -1,8 +1,4 @@
-"""Reads the delay that a service requests before a retry, and attaches it to a step's error.
-
-`StepFailed` of release 0.22.0 has no `retry_after_s` argument. The packages therefore set and read the attribute
-through this module. A node of that release ignores the attribute.
-"""
+"""Reads the delay that a service requests before a retry, and attaches it to a step's error."""
 
 from __future__ import annotations
 
@@ -25,11 +21,6 @@ def with_retry_after[E: StepFailed](error: E, seconds: float) -> E:
     """Set the minimum delay before the next attempt, and return the error."""
     error.retry_after_s = seconds
     return error
-
-
-def retry_after_of(error: StepFailed) -> float:
-    """Return the delay of an error, so that an error that wraps it can carry the same delay."""
-    return getattr(error, "retry_after_s", 0)
 
 
 def requested_delay_s(headers: Mapping[str, str]) -> int:

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from thaiyyal import Connection, ConnectionFailed, StepFailed
 from thaiyyal_kit import tls
 from thaiyyal_kit.effects import no_effect
-from thaiyyal_kit.retry_after import retry_after_of, with_retry_after
+from thaiyyal_kit.retry_after import with_retry_after
 
 
 class Unanswered(StepFailed):
@@ -32,7 +32,7 @@ def writing(what: str) -> Iterator[None]:
             raise
         text = f"{error.message}; {what} may have taken effect: check the server before you retry"
         in_doubt = StepFailed(text, code="outcome_unknown", retryable=error.retryable)
-        raise with_retry_after(in_doubt, retry_after_of(error)) from error
+        raise with_retry_after(in_doubt, error.retry_after_s) from error
 
 
 async def dial(connection: Connection, host: str, port: int, timeout_s: float) -> socket.socket:

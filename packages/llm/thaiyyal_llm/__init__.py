@@ -163,13 +163,13 @@ async def extract(
             f"schema is not a valid JSON Schema at {error.json_path}: {excerpt(error.message)}"
         ) from None
     # A server that enforces the schema by a grammar does not show it to the model.
-    told = f"Answer with JSON of this schema: {json.dumps(schema, ensure_ascii=False)}"
+    instruction = f"Answer with JSON of this schema: {json.dumps(schema, ensure_ascii=False)}"
     strict = {"strict": True} if schema.get("type") == "object" and _is_closed(schema) else {}
     shape = {"type": "json_schema", "json_schema": {"name": "value", "schema": schema, **strict}}
     ask = bind(
         chat,
         prompt=prompt,
-        system=f"{system}\n\n{told}" if system else told,
+        system=f"{system}\n\n{instruction}" if system else instruction,
         images=images,
         model=model,
         max_tokens=max_tokens,

@@ -25,7 +25,6 @@ from thaiyyal_kit.messages import (
     json_text_of,
     read_body,
     text_or_bytes,
-    warning,
 )
 from thaiyyal_mqtt.connection import Mqtt, checked_text
 from thaiyyal_mqtt.link import Broken, Link
@@ -104,21 +103,21 @@ async def messages(
     )
     await connection.connect(link, ctx.prefetch if ctx.dry_run else receive_max)
     try:
-        was_away = getattr(ctx, "has_read", False)  # A 0.22.0 node does not set has_read.
+        was_away = ctx.has_read
         if was_away and not link.had_session:
             granted_s = getattr(link.offers, "SessionExpiryInterval", session_s)
             limit = f" The broker retains sessions for only {granted_s} s." if granted_s < session_s else ""
-            yield warning(_SESSION_LOST + limit)
+            yield Progress(warning=_SESSION_LOST + limit)
         granted_qos = await subscription.begin(topic)
-        yield Progress() if granted_qos else warning(_QOS_0_GRANTED)
+        yield Progress() if granted_qos else Progress(warning=_QOS_0_GRANTED)
         while True:
             message = await subscription.next()
             if isinstance(message, str):
-                yield warning(message)
+                yield Progress(warning=message)
                 continue
             if was_away and granted_qos and not message.qos and not message.retain:
                 was_away = False
-                yield warning(_QOS_0_MISSED)
+                yield Progress(warning=_QOS_0_MISSED)
             yield _event(
                 message, format, ack=partial(subscription.acknowledge, message) if message.qos else None
             )

@@ -14,7 +14,7 @@ from aiormq.exceptions import ChannelPreconditionFailed
 from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import Rounds, not_acknowledged
-from thaiyyal_kit.messages import Format, identity, json_text_of, read_body, warning
+from thaiyyal_kit.messages import Format, identity, json_text_of, read_body
 from thaiyyal_rabbitmq.connection import Broken, RabbitMQ, check_names
 from thaiyyal_rabbitmq.decoding import UNREADABLE, plain
 from thaiyyal_rabbitmq.idle_consumer import consume_nothing
@@ -56,22 +56,22 @@ async def messages(
         return
     try:
         async with consumer.connected(f"thaiyyal trigger {ctx.name}"):
-            told = consumer.behind
+            backlog = consumer.behind
             await consumer.begin(ctx.prefetch)
-            yield Progress(behind=told)
+            yield Progress(behind=backlog)
             while True:
-                delivery = await consumer.next(_QUIET_S if told else None)
-                told = consumer.behind
+                delivery = await consumer.next(_QUIET_S if backlog else None)
+                backlog = consumer.behind
                 if delivery is None:
-                    yield Progress(behind=told)
+                    yield Progress(behind=backlog)
                     continue
                 if (delivery.header.properties.headers or {}).get("x-delivery-count") == _DELIVERY_LIMIT:
-                    yield warning(_NEAR_DELIVERY_LIMIT)
-                yield _event(delivery, format, ack=partial(consumer.acknowledge, delivery), behind=told)
+                    yield Progress(warning=_NEAR_DELIVERY_LIMIT)
+                yield _event(delivery, format, ack=partial(consumer.acknowledge, delivery), behind=backlog)
     except StepFailed as error:
-        if error.code == "not_found" and (consumer.was_found or getattr(ctx, "has_read", False)):
-            yield warning(
-                f"The queue {queue} has disappeared. If it was deleted or has expired, so have its messages."
+        if error.code == "not_found" and (consumer.was_found or ctx.has_read):
+            yield Progress(
+                warning=f"The queue {queue} has disappeared. If it was deleted or has expired, so have its messages."
             )
         raise
 

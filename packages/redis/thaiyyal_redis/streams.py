@@ -9,7 +9,6 @@ from typing import Final
 
 from thaiyyal import Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kit.bounds import invalid, too_large
-from thaiyyal_kit.messages import warning
 from thaiyyal_redis.connection import Redis
 from thaiyyal_redis.session import Session
 from thaiyyal_redis.trimming import TrimDetector
@@ -36,7 +35,7 @@ async def stream(
             yield Progress(position=position)
         while True:
             if session.is_alive() and (loss := await trimming.check(session, position)):
-                yield warning(loss)
+                yield Progress(warning=loss)
             if not session.is_alive():
                 await session.close()
                 session = await connection.connect()

@@ -307,11 +307,11 @@ def _exists(path: str) -> StepFailed:
     return StepFailed(text, code="already_exists", retryable=False)
 
 
-def _entry(path: str, told: asyncssh.SFTPAttrs) -> Entry:
+def _entry(path: str, attributes: asyncssh.SFTPAttrs) -> Entry:
     return {
         "path": path,
         "name": posixpath.basename(path),
-        "kind": _KINDS.get(stat.S_IFMT(told.permissions or 0) or stat.S_IFREG, "other"),
-        "size": told.size or 0,
-        "modified": None if told.mtime is None else datetime.fromtimestamp(told.mtime, UTC),
+        "kind": _KINDS.get(stat.S_IFMT(attributes.permissions or 0) or stat.S_IFREG, "other"),
+        "size": attributes.size or 0,
+        "modified": None if attributes.mtime is None else datetime.fromtimestamp(attributes.mtime, UTC),
     }

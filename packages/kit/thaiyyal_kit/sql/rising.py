@@ -15,7 +15,6 @@ from typing import Any, Final
 
 from thaiyyal import Event, Progress, StepFailed
 from thaiyyal_kit.bounds import invalid
-from thaiyyal_kit.messages import warning
 from thaiyyal_kit.sql.reading import Order, first_rows
 from thaiyyal_kit.sql.sessions import Pool, Row
 from thaiyyal_kit.sql.statements import read
@@ -113,9 +112,9 @@ class Follower:
                 async for event in self._up_to(top[0]):
                     yield event
             elif await self._has_restarted():
-                yield warning(
-                    f"New rows of {self._rising.table} are below the trigger's position, as after a restart of its "
-                    "numbering, and start nothing. To read them, run `thaiyyal-node schedules seek`."
+                yield Progress(
+                    warning=f"New rows of {self._rising.table} are below the trigger's position, as after a restart "
+                    "of its numbering, and start nothing. To read them, run `thaiyyal-node schedules seek`."
                 )
             await asyncio.sleep(every_s)
 
