@@ -76,7 +76,6 @@ class PartReplicator:
         self._is_requested = False
         self._first_comparison = asyncio.Event()
         self._recovered_period: tuple[float, float] | None = None
-        self.copied_total = 0
         node.calls.serve(DAYS_METHOD, self._on_days)
         node.calls.serve(PARTS_METHOD, self._on_parts)
         node.calls.serve_stream(FILE_METHOD, self._on_file)
@@ -195,7 +194,7 @@ class PartReplicator:
         self._first_comparison.set()
         for day, parts in due.items():
             for part in parts:
-                self.copied_total += await self.copy(other, part)
+                await self.copy(other, part)
             self._missing.discard(day)
         if is_catching_up or theirs.is_taking_over:
             return None

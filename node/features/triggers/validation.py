@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from node.api.call import Call
 from node.api.requests.bodies import encode_json_value, read_json_object
-from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.coordinator.feature_requirements import FUNCTION_LEVELS
@@ -30,8 +29,6 @@ from node.values.references import find_json_references
 
 async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tuple[bytes, bytes | None]:
     """Return the validated JSON without `inputs`, and the encoded inputs. Raises `ApiError` or `RequestInvalid`."""
-    if isinstance(fields.version, str) or "@" in (fields.tell or ""):
-        check_labels_supported(call)
     inputs, expressions = None, list[CompiledExpression]()
     if fields.inputs is not UNSET and bytes(fields.inputs) != b"null":
         inputs = encode_json_value(read_json_object(bytes(fields.inputs), "inputs"), "inputs")

@@ -105,7 +105,7 @@ async def start_one(call: Call) -> AnyReply:
 
     The execution is durable when the response is sent.
     """
-    fields = split_workflow_version(call, await call.read(StartBody))
+    fields = split_workflow_version(await call.read(StartBody))
     key = key_as_sent(call, fields.idempotency_key)
     if call.caller.permission and not has_cached_start_permission(call, fields):
         await check_start(call, fields)
@@ -166,7 +166,7 @@ async def start_batch(call: Call) -> AnyReply:
         key = sent.idempotency_key or (f"{batch_key}/{position}" if batch_key else None)
         try:
             field_prefix = f"executions[{position}]."
-            item = split_workflow_version(call, sent, field_prefix)
+            item = split_workflow_version(sent, field_prefix)
             if call.caller.permission and not has_cached_start_permission(call, item):
                 await check_start(call, item)
             request = start_request(call, item, key, place=field_prefix)

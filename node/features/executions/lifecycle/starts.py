@@ -19,7 +19,7 @@ from node.api.change_requests.body_classification import classify_body_inputs, d
 from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
 from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject, encode_raw_inputs
-from node.api.requests.workflow_names import VersionOrLabel, WorkflowName, check_labels_supported
+from node.api.requests.workflow_names import VersionOrLabel, WorkflowName
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.server import ApiServer
 from node.authorization.evaluator import PolicyResource
@@ -106,10 +106,10 @@ class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):
     wait_s: WaitS = 0.0
 
 
-def split_workflow_version[F: (StartBody, BatchItem)](call: Call, fields: F, place: str = "") -> F:
+def split_workflow_version[F: (StartBody, BatchItem)](fields: F, place: str = "") -> F:
     """Move an `@version` or `@label` suffix from `workflow_id` to `version`.
 
-    Call this before the authorization check. Raises `ApiError` or `Conflict`.
+    Call this before the authorization check. Raises `ApiError`.
     """
     name = fields.workflow_id
     if name is None or ("@" not in name and type(fields.version) is not str):
@@ -118,8 +118,6 @@ def split_workflow_version[F: (StartBody, BatchItem)](call: Call, fields: F, pla
         id, pin = split_name(name, fields.version)
     except ValueError as error:
         raise invalid_value(f"{place}workflow_id", str(error)) from None
-    if type(pin) is str:
-        check_labels_supported(call)
     return replace(fields, workflow_id=id, version=pin)
 
 
@@ -183,7 +181,7 @@ async def classify_start_body(call: Call, body: bytes) -> BodyClassification:
     fields = decode_if_classifiable(call, body)
     if fields is None or (fields.inputs is UNSET and fields.business_key is None):
         return BodyClassification()
-    fields = split_workflow_version(call, fields)
+    fields = split_workflow_version(fields)
     inline_workflow, id = (
         None if fields.workflow is UNSET else bytes(fields.workflow),
         fields.workflow_id or fields.draft_of,

@@ -143,14 +143,14 @@ def read_background_work(tables: AnalyticsTables, selection: ReplaySelection) ->
         return BackgroundWork((_NEVER, 0), count)
     first, until = fitting[-1][:2], max(row[3] for row in fitting)
     limit = min(attempts_beside_max, selection.attempts_max)
-    found = _read_tasks(tables, selection, first, until, limit, is_near=False)
+    found = _read_tasks(tables, selection, first, until, limit, only_near=False)
     if len(found) > limit:
-        found = _read_tasks(tables, selection, first, until, limit, is_near=True)
+        found = _read_tasks(tables, selection, first, until, limit, only_near=True)
     if len(found) > limit:
         # The executions that are dropped here become background work.
         oldest = found[limit // 2][0] * 1e6
         first = min((row[:2] for row in fitting if row[0] >= oldest), default=fitting[0][:2])
-        found = _read_tasks(tables, selection, first, until, limit, is_near=True)
+        found = _read_tasks(tables, selection, first, until, limit, only_near=True)
     return BackgroundWork(
         first, count, *_group_tasks(found[::-1], fitting[0][4]), is_cut=first != last[-1][:2]
     )
@@ -163,7 +163,7 @@ def _read_tasks(
     until: float,
     limit: int,
     *,
-    is_near: bool,
+    only_near: bool,
 ) -> list[tuple[Any, ...]]:
     """Return up to `limit + 1` background tasks, newest first."""
     own, values = replayed_executions_sql(selection, first)
@@ -180,7 +180,7 @@ def _read_tasks(
                 AND ready_at <= to_timestamp(?) AND kind <> 'imported' AND wall_us >= {TASK_DURATION_S_MIN * 1e6}
                 AND (cardinality(reserved) > 0 OR coalesce(occupied['slots'] >= wall_s / 2, type <> 'http'))
                 AND execution_id NOT IN (SELECT id FROM own)
-        ), last AS (SELECT t.* FROM held t {near if is_near else ""} ORDER BY ready DESC, execution_id, seq LIMIT ?)
+        ), last AS (SELECT t.* FROM held t {near if only_near else ""} ORDER BY ready DESC, execution_id, seq LIMIT ?)
         SELECT t.ready, t.ended, t.wall_s, t.items, t.execution_id, coalesce(e.parent IN (SELECT id FROM own), false),
             t.tenant, e.priority, t.workflow, t.step, coalesce(t.queue, 'default'), t.reserved, coalesce(t.node, '')
         FROM last t JOIN executions e ON e.id = t.execution_id AND e.ended_at = t.execution_ended_at

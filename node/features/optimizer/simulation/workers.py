@@ -193,8 +193,8 @@ class RecordedWorkers:
             waited_s = sum(until - since for since, until in waits)
             level = sum(timeline.mean(since, until) * (until - since) for since, until in waits) / waited_s
             for slots in (reported, math.ceil(level - 0.1)):
-                is_near = slots and 0.88 * slots <= level <= slots + 0.1
-                if is_near and (slots == reported or self._peak(tasks) <= slots):
+                matches_slots = slots and 0.88 * slots <= level <= slots + 0.1
+                if matches_slots and (slots == reported or self._peak(tasks) <= slots):
                     return slots, True
         peak = self._peak(tasks)
         if peak > reported > 0:  # Trust the reported count over a brief peak from late reports.

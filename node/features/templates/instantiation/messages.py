@@ -58,8 +58,8 @@ class PreparedSampleRun(Struct, frozen=True, tag=True):
 class BuiltWorkflow(Struct, frozen=True, tag=True, kw_only=True):
     """A workflow that was created or updated from a template.
 
-    `lacks` lists missing packages and Python steps. `told` holds further members of the API response as JSON. For an
-    update, `open` lists the unresolved conflicts and `failed` describes each failing sample.
+    `lacks` lists missing packages and Python steps. `response_fields` holds further members of the API response as
+    JSON. For an update, `open` lists the unresolved conflicts and `failed` describes each failing sample.
     """
 
     workflow: bytes

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from hashlib import blake2b
-from typing import Literal
 from zoneinfo import ZoneInfo
 
 from msgspec import Struct
@@ -13,8 +12,6 @@ from node.features.triggers.recurrence.clock_changes import local_time_at, local
 from node.features.triggers.recurrence.rules import RecurrenceRule
 from node.features.triggers.recurrence.watermarks import Watermark, watermark_timestamp
 from node.language.v2.expressions.time_zones import zone_of
-
-OnClosed = Literal["skip", "next_open", "previous_open"]
 
 
 class ScheduledTime(Struct, frozen=True):

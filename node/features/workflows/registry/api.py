@@ -27,7 +27,6 @@ from node.api.requests.idempotency import call_fingerprint
 from node.api.requests.query_parameters import EXACT_INTEGER_MAX, BooleanFlag, Cursor, Limit
 from node.api.requests.workflow_names import (
     VERSION_QUERY,
-    check_labels_supported,
     workflow_id_of,
     workflow_reference_of,
 )
@@ -128,8 +127,6 @@ async def register(call: Call, body: RegisterBody) -> Response[WorkflowResponse]
     """Register a workflow. Returns 201 for a new version, or 200 if an equivalent version exists."""
     body = await _resolve_signed(call, body) if body.file or body.signatures else _resolve_unsigned(body)
     assert body.id is not None, "both have found it"
-    if body.hold or body.from_file:
-        check_labels_supported(call)
     options = RegistrationOptions(
         body.hold, body.reason, body.from_file, body.check_callers, refuses_mistakes=True
     )

@@ -13,7 +13,7 @@ from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText, WorkflowObject
 from node.api.requests.idempotency import call_fingerprint
 from node.api.requests.query_parameters import BooleanFlag
-from node.api.requests.workflow_names import LabelName, VersionOrLabel, check_labels_supported, workflow_id_of
+from node.api.requests.workflow_names import LabelName, VersionOrLabel, workflow_id_of
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
@@ -112,7 +112,7 @@ class CompatibilityBody(Struct, frozen=True, forbid_unknown_fields=True):
 )
 async def get_labels(call: Call) -> WorkflowLabels:
     """Get a workflow's labels, the history of their moves, and its canary release."""
-    return labels_response(await call.call_leader(q.GetLabels(_id(call))))
+    return labels_response(await call.call_leader(q.GetLabels(workflow_id_of(call))))
 
 
 @Route(
@@ -228,7 +228,7 @@ async def rollback(call: Call, body: RollbackBody) -> WorkflowLabels:
 )
 async def get_use(call: Call) -> WorkflowUse:
     """Count the running executions of each version, and list the node labels that are still needed."""
-    return use_response(await call.call_leader(q.GetVersionUsage(_id(call))))
+    return use_response(await call.call_leader(q.GetVersionUsage(workflow_id_of(call))))
 
 
 @Route(
@@ -247,12 +247,9 @@ async def check_compatibility(call: Call, body: CompatibilityBody) -> Compatibil
     payload = bytes(body.workflow).decode(errors="replace").encode()
     if payload and not payload.startswith(b"{"):
         raise invalid_value("workflow", "must be an object")
-    return await call.call_leader(q.GetCompatibility(_id(call), payload, body.version, body.against))
-
-
-def _id(call: Call) -> str:
-    check_labels_supported(call)
-    return workflow_id_of(call)
+    return await call.call_leader(
+        q.GetCompatibility(workflow_id_of(call), payload, body.version, body.against)
+    )
 
 
 def _custom_label(call: Call) -> str:
@@ -265,4 +262,4 @@ def _custom_label(call: Call) -> str:
 
 
 def _move_request(call: Call, label: str, fields: _MoveBody) -> q.LabelMoveRequest:
-    return q.LabelMoveRequest(_id(call), label, fields.if_version, fields.reason)
+    return q.LabelMoveRequest(workflow_id_of(call), label, fields.if_version, fields.reason)

@@ -14,7 +14,7 @@ from tests.transcripts import transcribed
 
 NEW_SYNTAX = {
     "language": 2,
-    "nodes": [{"id": "a", "type": "counter", "data": {"operation": "increment", "shared": False}}],
+    "nodes": [{"id": "a", "type": "counter", "data": {"counter_op": "increment", "shared": False}}],
 }
 
 

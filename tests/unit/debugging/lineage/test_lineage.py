@@ -68,10 +68,14 @@ async def test_a_wrong_discount_is_traced_to_a_response_and_an_input():
     assert runs.told(answer.name, at=answer.event, path=answer.path)[1:] == ["  7 | item @2 | constant"]
 
 
+OPAQUE_STEP_TYPES = frozenset({"operation", "text_operation", "parse", "format", "fail"})
+"""Step types that need no rule, because no part of their output is copied from their input."""
+EXTERNAL_STEP_TYPES = frozenset({"http", "analytics", "sub_workflow", "task", "code"})
+"""Step types whose results are not computed by the workflow language in this execution."""
+
+
 def test_every_built_in_step_type_has_a_lineage_rule():
-    assert sorted(
-        [*step_rules.TRACED_STEP_TYPES, *step_rules.OPAQUE_STEP_TYPES, *step_rules.EXTERNAL_STEP_TYPES]
-    ) == sorted(SHAPES)
+    assert sorted([*step_rules._RULES, *OPAQUE_STEP_TYPES, *EXTERNAL_STEP_TYPES]) == sorted(SHAPES)
 
 
 ROWS = [{"p": 2, "g": "a"}, {"p": 1, "g": "b"}, {"p": 2, "g": "a"}, {"p": 0, "g": "c"}]

@@ -475,8 +475,3 @@ _RULES: Final[Mapping[str, Callable[[StepTraceContext], ValueTrace | None]]] = {
     "race": _race,
     "restart": _restart,
 }
-OPAQUE_STEP_TYPES: Final = frozenset({"operation", "text_operation", "parse", "format", "fail"})
-"""Step types that need no rule, because no part of their output is copied from their input."""
-EXTERNAL_STEP_TYPES: Final = frozenset({"http", "analytics", "sub_workflow", "task", "code"})
-"""Step types whose results are not computed by the workflow language in this execution."""
-TRACED_STEP_TYPES: Final = frozenset(_RULES)
