@@ -96,7 +96,7 @@ class StepTypeEntry(TypedDict, total=False):
             "result. `has_more` means that the result also has other fields."
         ),
     ]
-    v1: Annotated[dict[str, Any], Doc("The fields that differ in language version 1.")]
+    level1: Annotated[dict[str, Any], Doc("The fields that differ in language version 1.")]
     returns: Annotated[str, Doc("For a Python step, the description of the result from its docstring.")]
     schema: Annotated[dict[str, Any], Doc("For a Python step, the JSON Schema of its `data`.")]
     result: Annotated[dict[str, Any], Doc("For a Python step, the JSON Schema of its result.")]
