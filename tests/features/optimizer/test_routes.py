@@ -10,7 +10,7 @@ from tests.support.rigs.releases_rig import refused
 from tests.transcripts import transcribed
 from tests.unit.graphql.schema_file import openapi
 
-ROUTES = [route for route in routes() if route.tag == "optimizing"]
+ROUTES = [route for route in routes() if route.tag == "optimizer"]
 BODIES = {
     "planSuggestions": {"numbers": [1]},
     "trySuggestions": {"numbers": [1]},
