@@ -12,7 +12,6 @@ from typing import Final
 
 import pytest
 
-from tests.features.analytics.node_helpers import wait_fresh
 from tests.support.nodes.node_process import ROOT, NodeProcess, node
 
 PAGE: Final = (ROOT / "docs/reference/client.md").read_text()
@@ -33,8 +32,6 @@ def test_the_programs_print_what_the_page_says(running: NodeProcess, tmp_path: P
     """The programs run in order, because the second starts the workflow that the first registers."""
     for name, program, printed in EXAMPLES:
         (tmp_path / name).write_text(program.replace("127.0.0.1:7410", running.address))
-        if ".analytics." in program:
-            wait_fresh(running)
         ran = subprocess.run(
             [sys.executable, name], cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(ROOT)},
             capture_output=True, text=True, timeout=60,
