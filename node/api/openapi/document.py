@@ -90,26 +90,26 @@ _SCHEMAS: Final[dict[str, Json]] = {
 
 _LEADING_TAGS: Final = (
     "executions",
-    "dead letters",
-    "values",
+    "dead-letter queue",
+    "key-value store",
     "workflows",
     "cluster",
-    "access",
+    "access control",
     "node",
-    "original",
+    "original API",
 )
 """The tags that come first, in reading order. The others follow alphabetically."""
 
 
 _CLASSIFIED_DATA_TAGS: Final = (
     "executions",
-    "dead letters",
-    "values",
-    "decisions",
-    "payloads",
+    "dead-letter queue",
+    "key-value store",
+    "approvals and change requests",
+    "large values",
     "test runs",
-    "original",
-    "people",
+    "original API",
+    "data subject requests",
     "triggers",
 )
 """The tags whose responses may contain classified values."""
@@ -256,5 +256,11 @@ def _with_bodies(schemas: dict[str, Json], routes: Sequence[Route]) -> dict[str,
     for name, body in bodies.items():
         more = schemas.get(name, {})
         properties = {**body["properties"], **more.get("properties", {})}
+        properties = {key: _without_default(each) for key, each in properties.items()}
         schemas[name] = {**body, **more, "properties": properties}
     return schemas
+
+
+def _without_default(field: Json) -> Json:
+    """Rename the `default` of a body field to `x-default`. TypeScript generators make a field with one required."""
+    return {"x-default" if key == "default" else key: each for key, each in field.items()}

@@ -44,7 +44,7 @@ from node.features.dead_letters.views import (
 from node.schema.json_fields import Doc, Envelope, from_fields
 from node.schema.pages import Page
 
-TAG: Final = "dead letters"
+TAG: Final = "dead-letter queue"
 TAG_ABOUT: Final = "Steps that failed permanently and wait to be redriven, resolved or purged"
 
 age_s_max: Final = 999_999_999.0

@@ -35,7 +35,7 @@ __all__ = [
     "put_document",
 ]
 
-TAG: Final = "graphql"
+TAG: Final = "GraphQL"
 TAG_ABOUT: Final = "A typed GraphQL interface to all other operations, with subscriptions"
 
 GRAPHQL_TYPE: Final = "application/graphql-response+json"

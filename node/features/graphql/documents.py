@@ -72,7 +72,7 @@ def normalize_document_id(id: str) -> str:
     "putDocument",
     Permission.ACCESS,
     statuses=(200, 201),
-    tag="access",
+    tag="access control",
     problems=CREATE_PROBLEMS,
 )
 async def put_document(call: Call, body: DocumentBody) -> Response[Document]:
@@ -102,7 +102,7 @@ def _problem(error: Json) -> Problem:
     "GET /v1/access/documents",
     "listDocuments",
     Permission.ACCESS,
-    tag="access",
+    tag="access control",
     problems=(400, 409, 503),
     is_dry_run=True,
 )
@@ -117,7 +117,7 @@ async def list_documents(call: Call, *, limit: Limit = 100, cursor: Cursor = Non
     "GET /v1/access/documents/{id}",
     "getDocument",
     Permission.ACCESS,
-    tag="access",
+    tag="access control",
     problems=(400, 404, 409, 503),
     is_dry_run=True,
 )
@@ -133,7 +133,7 @@ async def get_document(call: Call) -> Document:
     "DELETE /v1/access/documents/{id}",
     "deleteDocument",
     Permission.ACCESS,
-    tag="access",
+    tag="access control",
     problems=(404, 409, 429, 503, 507),
 )
 async def delete_document(call: Call) -> None:

@@ -41,7 +41,7 @@ from node.schema.json_fields import Doc, Envelope
 from node.schema.pages import Page
 from node.values.classified_inputs import is_mask
 
-TAG: Final = "values"
+TAG: Final = "key-value store"
 TAG_ABOUT: Final = "Key-value store for flags, cursors and locks"
 
 revision_max: Final = 1 << 53  # the largest integer that all JSON parsers read exactly

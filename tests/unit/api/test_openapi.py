@@ -66,6 +66,19 @@ async def test_free_form_objects_allow_any_field_in_generated_types(served: Serv
     assert "additionalProperties" not in schemas["Problem"]
 
 
+async def test_optional_body_fields_stay_optional_in_generated_types(served: Served) -> None:
+    """openapi-typescript makes a property with a `default` required."""
+    schemas = (await document(served))["components"]["schemas"]
+    assert schemas["StartBody"]["properties"]["priority"]["x-default"] == 5
+    assert not [name for name, each in schemas.items() if '"default": ' in json.dumps(each)]
+
+
+async def test_the_tags_of_the_operations_are_the_described_ones(served: Served) -> None:
+    whole = await document(served)
+    used = {tag for methods in whole["paths"].values() for each in methods.values() for tag in each["tags"]}
+    assert used == {tag["name"] for tag in whole["tags"]}
+
+
 async def test_operation_ids_are_unique_and_every_operation_has_a_summary(served: Served) -> None:
     operations = [
         operation for methods in (await document(served))["paths"].values() for operation in methods.values()

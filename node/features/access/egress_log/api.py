@@ -30,7 +30,7 @@ from node.features.access.egress_log.report import (
 from node.schema.feature_levels import EGRESS_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, from_fields, schema_name
 
-TAG: Final = "access"
+TAG: Final = "access control"
 
 _DAY_S: Final = 86400.0
 _NodeCount = Annotated[Count, Doc("Counts only the nodes that run steps.")]

@@ -64,7 +64,7 @@ from node.features.access.policies.step_explanations import (
 )
 from node.schema.json_fields import Doc, JsonName, Schema, from_fields
 
-TAG: Final = "access"
+TAG: Final = "access control"
 
 
 class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):

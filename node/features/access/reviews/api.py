@@ -37,7 +37,7 @@ from node.features.access.reviews.queries import (
 from node.schema.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Doc, NullIfEmpty, Timestamp, from_fields, schema_name
 
-TAG: Final = "access"
+TAG: Final = "access control"
 
 _Ids = Annotated[list[Annotated[str, Meta(max_length=300)]], Meta(max_length=100)]
 

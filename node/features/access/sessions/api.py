@@ -20,7 +20,7 @@ from node.features.access.sessions.background import SessionService
 from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Doc, Envelope, Timestamp
 
-TAG: Final = "login"
+TAG: Final = "SSO"
 
 _CLOCK_SKEW_S: Final = 300.0
 """A revocation outlasts its JWT by this time, because the clocks of the nodes differ."""

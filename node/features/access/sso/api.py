@@ -27,7 +27,7 @@ from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Doc, Envelope, Rounded, Seconds, from_fields
 
-TAG: Final = "login"
+TAG: Final = "SSO"
 TAG_ABOUT: Final = "Single sign-on (OpenID Connect) for the CLI and the console"
 
 LOGINS_PER_S_MAX: Final = 10.0

@@ -46,7 +46,7 @@ from node.language.policies import policy, resources
 from node.schema.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
 from node.schema.json_fields import from_fields
 
-TAG: Final = "access"
+TAG: Final = "access control"
 TAG_ABOUT: Final = "API tokens and tenant quotas"
 
 RECOVERY_S: Final = 3600.0

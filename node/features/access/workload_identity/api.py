@@ -19,7 +19,7 @@ from node.features.access.workload_identity.rotation import ends_at
 from node.features.access.workload_identity.spiffe_ids import common_name, spiffe_id
 from node.schema.json_fields import Doc, JsonName, NullIfEmpty, OmitIfNone, Timestamp
 
-TAG: Final = "names"
+TAG: Final = "workload identity"
 TAG_ABOUT: Final = "Workload identity for steps, and the public keys that verify it"
 
 _PROBLEMS: Final = (409, 503)

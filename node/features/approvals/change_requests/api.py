@@ -42,7 +42,7 @@ from node.schema.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
 from node.schema.json_fields import Doc, Envelope
 from node.schema.pages import Page
 
-TAG: Final = "decisions"
+TAG: Final = "approvals and change requests"
 TAG_ABOUT: Final = "Change requests: API calls that need a second person's approval"
 
 

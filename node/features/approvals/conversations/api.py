@@ -25,7 +25,7 @@ from node.features.approvals.conversations.queries import PostApprovalMessageMut
 from node.features.approvals.conversations.responses import ApprovalResponse
 from node.language.v2.steps.approval_decisions import approver_chars_max
 
-TAG: Final = "decisions"
+TAG: Final = "approvals and change requests"
 
 message_chars_max: Final = 2000
 """The maximum length of a message about an approval."""

@@ -53,7 +53,7 @@ from node.language.values import Value
 from node.schema.feature_levels import LEVEL_0_23
 from node.values.signed_links import PATH, LinkClaims, verify_link_token
 
-TAG: Final = "links"
+TAG: Final = "signed links"
 TAG_ABOUT: Final = "Signed links: URLs that send a signal without a login"
 
 SENT_PER_S_MAX: Final = 10.0

@@ -52,7 +52,8 @@ from node.features.audit.log.status import AuditStatus
 from node.schema.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Doc, JsonName, OmitIfEmpty, Ref, schema_name
 
-TAG: Final = "audit"
+TAG: Final = "audit log"
+TAG_ABOUT: Final = "Read, export and prove audit records, and stream them to other systems"
 
 
 _Since = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Select records at or after this Unix time.")]

@@ -47,7 +47,7 @@ from node.features.audit.streams.views import StreamView
 from node.schema.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Doc
 
-TAG: Final = "audit"
+TAG: Final = "audit log"
 
 tenants_backlog_per_s_max: Final = 5000
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")

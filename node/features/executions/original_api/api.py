@@ -52,7 +52,7 @@ from node.language.loading.loader import read_workflow_id
 from node.language.values import json_form, time_rfc3339, to_json
 from node.telemetry.trace_ids import current_trace
 
-TAG: Final = "original"
+TAG: Final = "original API"
 TAG_ABOUT: Final = "The routes of the original Thaiyyal server"
 
 # The original saves any JSON. Data that is not a workflow is wrapped in one that loads, but fails when it is run.

@@ -53,7 +53,8 @@ from node.values.references import (
     text_header,
 )
 
-TAG: Final = "payloads"
+TAG: Final = "large values"
+TAG_ABOUT: Final = "Upload and download large values and files"
 
 DEFAULT_RETENTION_S: Final = 86_400.0
 

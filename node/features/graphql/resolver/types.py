@@ -191,8 +191,8 @@ class GraphqlTypeRegistry:
         """
         kind, convert = self._input(schema, type_name + names.pascal(prop), prop)
         description = _description(schema, others)
-        if schema.get("default") not in (None, "", False, [], {}):
-            default = schema["default"]
+        default = schema.get("default", schema.get("x-default"))
+        if default not in (None, "", False, [], {}):
             shown = names.constant(default) if isinstance(kind, GraphQLEnumType) else str(default).lower()
             description = f"{description or ''} Default: {shown}.".strip()
         made = GraphQLArgument(
@@ -316,7 +316,7 @@ def _is_null_sent(schema: Json) -> bool:
 
     For a nullable property without a default, omission keeps the current value and null clears it.
     """
-    return _is_anything(schema) or not (_is_non_null(schema) or "default" in schema)
+    return _is_anything(schema) or not (_is_non_null(schema) or "default" in schema or "x-default" in schema)
 
 
 def _is_non_null(schema: Json) -> bool:

@@ -49,7 +49,7 @@ from node.schema.json_fields import Doc, from_fields
 from node.schema.pages import Page
 from node.system.disk import sha256_of
 
-TAG: Final = "packages"
+TAG: Final = "integrations"
 TAG_ABOUT: Final = "Integration packages: wheels with steps, connection types and triggers"
 
 UPLOAD_RETENTION_S: Final = 86_400.0

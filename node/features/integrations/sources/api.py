@@ -18,7 +18,7 @@ from node.features.integrations.packages.responses import PackageResponse
 from node.features.integrations.sources import bundled
 from node.schema.json_fields import Doc
 
-TAG: Final = "packages"
+TAG: Final = "integrations"
 
 
 class Integration(Struct, frozen=True):

@@ -34,7 +34,7 @@ from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.schema.json_fields import from_fields, schema_name
 from node.values.classified_format import DataClasses
 
-TAG: Final = "marks"
+TAG: Final = "data classification"
 TAG_ABOUT: Final = "Data classification: which values of a workflow are personal data, and where they flow"
 
 marks_bytes_max: Final = 16 * 1024

@@ -49,7 +49,7 @@ from node.features.privacy.protection.data_classes import DataClass
 from node.language.classification.declarations import CLASS_NAME, NONE
 from node.schema.json_fields import Doc
 
-TAG: Final = "erasure"
+TAG: Final = "retention and erasure"
 TAG_ABOUT: Final = "Retention of classified data: data classes, legal holds and erasures"
 SCHEMAS: Final = openapi.SCHEMAS
 

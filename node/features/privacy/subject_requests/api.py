@@ -64,7 +64,7 @@ from thaiyyal.api.privacy.subject_requests import EXPORT_STOPPED_MARKER
 
 log = logging.getLogger(__name__)
 
-TAG: Final = "people"
+TAG: Final = "data subject requests"
 TAG_ABOUT: Final = "Data subject requests: find a person's data, see who has read it, and export it"
 
 scans_max: Final = 4

@@ -39,7 +39,7 @@ class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
     "GET /v1/access/keys",
     "listSigningKeys",
     Permission.ACCESS,
-    tag="access",
+    tag="access control",
     problems=(400, 503),
     is_dry_run=True,
 )
@@ -53,7 +53,7 @@ async def list_keys(call: Call) -> Annotated[list[SigningKeyView], Envelope("Sig
     "POST /v1/access/keys/{name}",
     "addSigningKey",
     Permission.ACCESS,
-    tag="access",
+    tag="access control",
     body=KeyBody,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -78,7 +78,7 @@ async def add_key(call: Call) -> SigningKeyView:
     "DELETE /v1/access/keys/{name}",
     "removeSigningKey",
     Permission.ACCESS,
-    tag="access",
+    tag="access control",
     problems=UPDATE_PROBLEMS,
     row="signers name",
 )

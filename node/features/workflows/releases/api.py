@@ -36,7 +36,7 @@ from node.features.workflows.releases.responses import (
 from node.schema.json_fields import Doc
 from thaiyyal.api.workflows.names import LABEL_PATTERN, LABEL_RULE, LIVE
 
-TAG: Final = "releases"
+TAG: Final = "versions and canary releases"
 TAG_ABOUT: Final = "Control which version of a workflow starts: labels, canary releases and rollbacks"
 
 _READ_PROBLEMS: Final = (400, 404, 409, 503)
