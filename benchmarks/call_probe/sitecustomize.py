@@ -1,7 +1,7 @@
 """Counts the function calls of runners and analytics ingesters, in all of their threads.
 
-tests/cost.py copies this file to a folder on the import path, which a node passes to its child processes. Each process
-listens on a socket in that folder, and sends its counts by source file to every client that connects.
+benchmarks/call_counts.py copies this file to a folder on the import path, which a node passes to its child processes.
+Each process listens on a socket in that folder, and sends its counts by source file to every client that connects.
 """
 
 import json
