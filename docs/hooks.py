@@ -21,8 +21,8 @@ ROOT: Final = Path(__file__).parent.parent
 # The OpenAPI page and the list of commands are generated from the code, which is not on the import path of mkdocs.
 sys.path.insert(0, str(ROOT))
 
-from tests.unit.docs.openapi import document  # noqa: E402
 from tools import cli_reference  # noqa: E402
+from tools.docs.openapi import document  # noqa: E402
 
 PACKAGES: Final = {
     f"packages/{page.parent.name}/README.md": f"reference/packages/{page.parent.name}.md"

@@ -6,6 +6,6 @@
 - `tracing.py` queues spans, and `otlp.py` sends them to the collector that `--otlp` names.
 - `trace_ids.py` handles trace context and span IDs, and `http_spans.py` the attributes of HTTP spans.
 
-docs/reference/metrics.md is generated from the table (`python -m tests.unit.docs.metrics`). On the hot path, a metric
+docs/reference/metrics.md is generated from the table (`python -m tools.docs.metrics`). On the hot path, a metric
 is a plain integer that its owner increments. All other work happens during a scrape.
 """

@@ -6,7 +6,7 @@ from node.api.shared.analytics_query import GAP_REASONS
 from node.features.analytics.analytics_queries import Select
 from node.features.analytics.schema import TABLES, RowBatch
 from tests.features.analytics.rig import tables_with
-from tests.unit.docs.analytics import DOCS, DOCUMENT, renewed
+from tools.docs.analytics import DOCS, DOCUMENT, renewed
 
 TEXT = DOCUMENT.read_text()
 GUIDE = (DOCS / "guides/analytics.md").read_text()
@@ -14,7 +14,7 @@ STORAGE = (DOCS / "operations" / "analytics-storage.md").read_text()
 
 
 def test_it_has_every_column_as_the_schema_has_it():
-    assert renewed(TEXT) == TEXT, "run `python -m tests.unit.docs.analytics`"
+    assert renewed(TEXT) == TEXT, "run `python -m tools.docs.analytics`"
     assert all(f"| `{column.name}` | {column.type} |" in TEXT for table in TABLES for column in table.columns)
 
 

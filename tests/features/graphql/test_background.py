@@ -17,8 +17,8 @@ from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.resolver.messages import GraphqlJob
 from tests.features.graphql.raw_client import resolver_pids
 from tests.transcripts import transcribed
-from tests.unit.graphql.schema_file import openapi
 from tests.waiting import until
+from tools.graphql_schema import openapi
 
 HERE = SimpleNamespace(pid=os.getpid())
 OTHERS = set()

@@ -8,7 +8,7 @@ from tests.features.optimizer.experiment_rig import WRITE, experiment_rig, found
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.releases_rig import refused
 from tests.transcripts import transcribed
-from tests.unit.graphql.schema_file import openapi
+from tools.graphql_schema import openapi
 
 ROUTES = [route for route in routes() if route.tag == "optimizer"]
 BODIES = {

@@ -8,7 +8,7 @@ import re
 import click
 
 from tests.support.command_tree import leaves
-from tests.unit.graphql.schema_file import openapi
+from tools.graphql_schema import openapi
 
 MARKERS = {"cursor", "next_cursor", "next_after", "next_before", "truncated"}
 # These routes count or sum what the limit excludes, in the given field.

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.unit.docs.configuration import DOCUMENT, renewed
+from tools.docs.configuration import DOCUMENT, renewed
 
 
 def test_the_table_of_settings_is_current() -> None:
     text = DOCUMENT.read_text()
-    assert renewed(text) == text, "run: python -m tests.unit.docs.configuration"
+    assert renewed(text) == text, "run: python -m tools.docs.configuration"

@@ -23,7 +23,7 @@ from node.language.v2.step_types import SHAPES
 from node.language.values import from_json, to_json
 from tests.support.rigs.language_v2_rig import output, v2
 from tests.support.step_driver import run_local
-from tests.unit.docs.tables import DOCS, PAGES, REFERENCE, TABLES, renewed
+from tools.docs.tables import DOCS, PAGES, REFERENCE, TABLES, renewed
 
 TEXT = "\n".join(page.read_text() for page in PAGES)
 OWN = {
@@ -83,7 +83,7 @@ def test_the_overview_links_to_every_page() -> None:
 
 def test_the_tables_are_current() -> None:
     assert set(re.findall(r"<!-- table: (\w+) -->", TEXT)) == set(TABLES)
-    assert renewed(TEXT) == TEXT, "run: python -m tests.unit.docs.tables"
+    assert renewed(TEXT) == TEXT, "run: python -m tools.docs.tables"
 
 
 def test_the_result_of_every_type_is_described() -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.unit.docs.metrics import DOCUMENT, document
+from tools.docs.metrics import DOCUMENT, document
 
 
 def test_the_document_of_metrics_is_current() -> None:
-    assert DOCUMENT.read_text() == document(), "run: python -m tests.unit.docs.metrics"
+    assert DOCUMENT.read_text() == document(), "run: python -m tools.docs.metrics"

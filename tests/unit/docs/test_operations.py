@@ -12,7 +12,7 @@ import pytest
 
 from cli.main import commands
 from node.coordinator.settings import FLOW_LIMITS
-from tests.unit.docs.limits import PAGES, ROW, renewed, written
+from tools.docs.limits import PAGES, ROW, renewed, written
 
 ROOT: Final = Path(__file__).parents[3]
 LIMITS: Final = "\n".join(page.read_text() for page in PAGES)
@@ -67,7 +67,7 @@ def product_source() -> str:
 
 
 def test_the_tables_of_limits_are_current() -> None:
-    assert renewed(LIMITS) == LIMITS, "run: python -m tests.unit.docs.limits"
+    assert renewed(LIMITS) == LIMITS, "run: python -m tools.docs.limits"
     assert renewed(ROW.sub(r"| `\1` | ? |", LIMITS)) == LIMITS, "a row is outside <!-- limits: ... -->"
 
 

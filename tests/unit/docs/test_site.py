@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 
 from tests.browser.conftest import launch_browser, playwright
-from tests.unit.docs.openapi import kind, page
+from tools.docs.openapi import kind, page
 
 pytestmark = pytest.mark.shard("packaging")
 

@@ -21,7 +21,7 @@ from node.features.graphql.resolver.messages import (
     SubscriptionSpec,
 )
 from node.features.graphql.resolver.plan import DocumentCache
-from tests.unit.graphql.schema_file import openapi, schema
+from tools.graphql_schema import openapi, schema
 
 Node = Callable[[OperationRequest], Any]
 

@@ -26,7 +26,7 @@ from node.features.graphql.resolver.fields import TYPE, ResolverContext
 from node.features.graphql.resolver.messages import ChangeBatch, OperationReply, OperationRequest
 from tests.transcripts import transcribed
 from tests.unit.graphql.rig import documents, problem, query_of, reply_of, run, sample_response
-from tests.unit.graphql.schema_file import schema
+from tools.graphql_schema import schema
 
 SEEDS = 5000 if os.environ.get("THAIYYAL_SOAK") else 100
 PAGE = """{ changesCursor executions(first: 20, status: FAILED) { edges { node {

@@ -24,7 +24,7 @@ from node.features.graphql.resolver.federation import print_sdl
 from node.features.graphql.resolver.pagination import PAGED
 from node.features.graphql.resolver.schema import schema_of
 from tests.transcripts import transcribed
-from tests.unit.graphql.schema_file import PATH, openapi, schema
+from tools.graphql_schema import PATH, openapi, schema
 
 OPERATIONS = {
     entry["operationId"]: (f"{method.upper()} {path}", entry)
@@ -169,7 +169,7 @@ def test_every_response_property_has_a_field() -> None:
 
 
 def test_the_schema_file_is_current() -> None:
-    assert PATH.read_text() == print_sdl(schema()), "run: python -m tests.unit.graphql.schema_file"
+    assert PATH.read_text() == print_sdl(schema()), "run: python -m tools.graphql_schema"
     assert not validate_schema(schema())
 
 

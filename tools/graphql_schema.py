@@ -1,6 +1,6 @@
 """Builds the GraphQL schema from the current code.
 
-`python -m tests.unit.graphql.schema_file` writes it to node/features/graphql/resolver/schema.graphql.
+`python -m tools.graphql_schema` writes it to node/features/graphql/resolver/schema.graphql.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from node.features.api import routes, schemas, tags
 from node.features.graphql.resolver.federation import print_sdl
 from node.features.graphql.resolver.schema import schema_of
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[1]
 PATH = ROOT / "node/features/graphql/resolver/schema.graphql"
 
 

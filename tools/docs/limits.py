@@ -1,7 +1,7 @@
 """Copies the values in the limits reference (docs/reference/limits) from the code.
 
 The reference lists only the limits that a user can set, or can reach and then see. To add one, write its row on a page,
-and run `python -m tests.unit.docs.limits`. test_operations.py checks that the values are current.
+and run `python -m tools.docs.limits`. test_operations.py checks that the values are current.
 
 The comment above a table names the modules and settings classes that define its rows:
 `<!-- limits: node.peers.rpc raft.settings:Settings -->`.
@@ -17,7 +17,7 @@ from typing import Final
 
 from node.process.settings import NodeSettings
 
-PAGES: Final = sorted((Path(__file__).parents[3] / "docs" / "reference" / "limits").glob("*.md"))
+PAGES: Final = sorted((Path(__file__).parents[2] / "docs" / "reference" / "limits").glob("*.md"))
 ROW: Final = re.compile(r"^\| `([\w.]+)` \| ([^|]*) \|", re.MULTILINE)
 """Matches the name and the value of a limit."""
 _REGION: Final = re.compile(r"<!-- limits: (.*?) -->\n.*?<!-- end of limits -->", re.DOTALL)

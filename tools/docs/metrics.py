@@ -1,6 +1,6 @@
 """Generates docs/reference/metrics.md from the metric definitions.
 
-`python -m tests.unit.docs.metrics` rewrites the page, and test_metrics.py checks that it is current.
+`python -m tools.docs.metrics` rewrites the page, and test_metrics.py checks that it is current.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from typing import Final
 from node.features import metrics
 from node.telemetry.metrics import Metric
 
-DOCUMENT: Final = Path(__file__).parents[3] / "docs/reference/metrics.md"
+DOCUMENT: Final = Path(__file__).parents[2] / "docs/reference/metrics.md"
 
 _HEAD: Final = """\
 # Metrics
 
-<!-- Generated from the metrics.py files in node/ by `python -m tests.unit.docs.metrics`; do not edit. -->
+<!-- Generated from the metrics.py files in node/ by `python -m tools.docs.metrics`; do not edit. -->
 
 Every node serves metrics at `GET /metrics`, in Prometheus' text format. The *Reported by* column shows which nodes
 report a metric:

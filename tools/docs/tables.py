@@ -1,6 +1,6 @@
 """Generates the tables of the language reference (docs/reference/language) from the code.
 
-`python -m tests.unit.docs.tables` writes them anew; test_language.py checks that they are current.
+`python -m tools.docs.tables` writes them anew; test_language.py checks that they are current.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.shapes import KINDS, DataField, StepShape
 from node.language.v2.step_types import SHAPES
 
-DOCS: Final = Path(__file__).parents[3] / "docs"
+DOCS: Final = Path(__file__).parents[2] / "docs"
 REFERENCE: Final = DOCS / "reference" / "language"
 PAGES: Final = sorted(REFERENCE.glob("*.md"))
 _REGION: Final = re.compile(r"(<!-- table: (\w+) -->\n).*?(<!-- end of table -->)", re.DOTALL)

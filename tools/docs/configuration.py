@@ -1,4 +1,4 @@
-"""Generates the settings table in docs/reference/configuration.md: `python -m tests.unit.docs.configuration`."""
+"""Generates the settings table in docs/reference/configuration.md: `python -m tools.docs.configuration`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 from cli.server.config_examples import reference
 
-DOCUMENT: Final = Path(__file__).parents[3] / "docs/reference/configuration.md"
+DOCUMENT: Final = Path(__file__).parents[2] / "docs/reference/configuration.md"
 _REGION: Final = re.compile(r"(<!-- settings -->\n).*(<!-- end of settings -->)", re.DOTALL)
 
 

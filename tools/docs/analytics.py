@@ -1,4 +1,4 @@
-"""Generates the columns in docs/reference/analytics-tables.md: `python -m tests.unit.docs.analytics`.
+"""Generates the columns in docs/reference/analytics-tables.md: `python -m tools.docs.analytics`.
 
 Names and types come from the schema. A column without a description here is an error.
 """
@@ -12,7 +12,7 @@ from typing import Final
 
 from node.features.analytics.schema import TABLES
 
-DOCS: Final = Path(__file__).parents[3] / "docs"
+DOCS: Final = Path(__file__).parents[2] / "docs"
 DOCUMENT: Final = DOCS / "reference" / "analytics-tables.md"
 _REGION: Final = re.compile(r"(<!-- columns -->\n).*?(<!-- end of columns -->)", re.DOTALL)
 

@@ -1,4 +1,4 @@
-"""Generates the table in docs/reference/permissions.md: `python -m tests.unit.docs.permissions`."""
+"""Generates the table in docs/reference/permissions.md: `python -m tools.docs.permissions`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from node.api.router import Route
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES
 from node.features.api import routes
 
-DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "reference" / "permissions.md"
+DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "reference" / "permissions.md"
 _REGION: Final = re.compile(r"(<!-- permissions -->\n).*?(<!-- end of permissions -->)", re.DOTALL)
 
 
