@@ -7,6 +7,7 @@ import json
 import shutil
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 
 import pytest
@@ -17,9 +18,10 @@ RUN = """
 import json, sys
 from importlib import import_module
 from pkgutil import walk_packages
+
+sys.path += sys.argv[1:]
 from thaiyyal.host.loading import load_package
 
-sys.path.insert(0, sys.argv[1])
 load_package("thaiyyal-tables", sys.argv[1])
 import thaiyyal_tables as tables
 
@@ -36,9 +38,10 @@ def test_the_tables_package_writes_and_reads_a_workbook(release: str, tmp_path: 
     build = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", tmp_path]
     subprocess.run(build, cwd=project, check=True, capture_output=True)
     shutil.unpack_archive(next(tmp_path.glob("*.whl")), tmp_path / "site", "zip")
-    done = subprocess.run(
-        [sys.executable, "-I", "-c", RUN, tmp_path / "site"], capture_output=True, text=True
-    )
+    # As in a step process, the package sees `thaiyyal` but not the node's other packages.
+    (tmp_path / "site/thaiyyal").symlink_to(ROOT / "thaiyyal")
+    command = [sys.executable, "-I", "-S", "-c", RUN, tmp_path / "site", sysconfig.get_path("purelib")]
+    done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout) == [{"a": 1, "b": "x"}]
 
