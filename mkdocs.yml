@@ -318,6 +318,8 @@ nav: # An entry without a title uses the first heading of its page.
       - internals/verification.md
       - internals/threat-mitigations.md
       - internals/asvs-evidence.md
+      - internals/failure-matrix.md
+      - internals/analysis-methods.md
       - internals/benchmarks.md
       - Architecture decision records:
           - internals/adr/README.md

@@ -41,6 +41,8 @@ BESIDE: Final = {
 
 _BACKGROUND: Final = (
     "internals/adr/",
+    "internals/analysis-methods.md",
+    "internals/failure-matrix.md",
     "reference/changelog.md",
     "reference/commands.md",
     "reference/importers.md",

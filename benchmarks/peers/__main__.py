@@ -6,7 +6,7 @@
     python -m benchmarks.peers --ratios    graphs and functions against Restate and the last release, about 6 minutes
 
 The peers are first installed into build/peers. Repeat the same command to resume an interrupted run. The table is also
-written to build/peers/table.md and, with --docs, to docs/concepts/comparison.md. With --ratios, --docs also updates
+written to build/peers/table.md and, with --docs, to docs/internals/benchmarks.md. With --ratios, --docs also updates
 README.md.
 
 Thaiyyal Node runs as the single-file executable named by THAIYYAL_BENCH_FILE. By default, one is built into
@@ -49,7 +49,7 @@ SYSTEMS: Final = {
 DIRECTORY: Final = Path("build/peers")
 RESULTS: Final = DIRECTORY / "results.json"
 UNANSWERED: Final = f"requests without an answer {OVERTIME_S:g} s after the load had ended"
-DOCS: Final = Path("docs/concepts/comparison.md")
+DOCS: Final = Path("docs/internals/benchmarks.md")
 
 
 async def run_all(systems: list[System], settings: dict[str, Any]) -> dict[str, Any]:

@@ -54,9 +54,9 @@ def ratio_table(report: Mapping[str, Any]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def write_docs(report: Mapping[str, Any], comparison: Path, readme: Path) -> None:
-    """Write all results into the comparison page, and the main ratios into the README."""
-    replace_in(comparison, ratio_table(report), _BEGIN)
+def write_docs(report: Mapping[str, Any], page: Path, readme: Path) -> None:
+    """Write all results into the benchmarks page, and the main ratios into the README."""
+    replace_in(page, ratio_table(report), _BEGIN)
     lines = _heading("Workflow", "One task", "Chain of 10 tasks with side effects", "Fan-out to 100 tasks")
     for row in ROWS[:3]:
         ratios = [_ratio(report, row, name) for name in ("w1", "w2", "w3")]

@@ -1,4 +1,4 @@
-"""Formats the results as the table in docs/concepts/comparison.md."""
+"""Formats the results as the table in docs/internals/benchmarks.md."""
 
 from __future__ import annotations
 

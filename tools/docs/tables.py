@@ -42,25 +42,38 @@ def fields() -> str:
     """Return a table for each group of step types of language version 2."""
     parts = []
     for group, entries in GROUPS.items():
-        lines = [
-            f"## {group}",
-            "| type | does | fields (**bold**: required) | ports |",
-            "| --- | --- | --- | --- |",
-        ]
+        lines = [f"## {group}", "| type | does | fields (**bold**: required) |", "| --- | --- | --- |"]
         for name in filter(SHAPES.__contains__, entries):
-            shape = SHAPES[name]
-            listed = "<br>".join(_field(name, field, shape) for field in shape.fields) or "none"
-            ports = "by its cases" if shape.ports is None else ", ".join(f"`{port}`" for port in shape.ports)
-            lines.append(f"| `{name}` | {_cell(entries[name].does)} | {_cell(listed)} | {ports or '–'} |")
+            does = entries[name].does + _ports(SHAPES[name])
+            lines.append(f"| `{name}` | {_cell(does)} | {_cell(_fields(name, SHAPES[name]))} |")
         parts.append("\n".join(lines) + "\n")
     return "\n".join(parts)
+
+
+def _ports(shape: StepShape) -> str:
+    if not shape.ports:
+        return ""
+    return "<br>Ports: " + ", ".join(f"`{port}`" for port in shape.ports)
+
+
+def _fields(type_name: str, shape: StepShape) -> str:
+    """Return the description of each field, and then the names of the fields that have no effect."""
+    ignored = [
+        field
+        for field in shape.fields
+        if field_doc_of(type_name, field.name, 2).text.startswith("Has no effect.")
+    ]
+    lines = [_field(type_name, field, shape) for field in shape.fields if field not in ignored]
+    if ignored:
+        lines.append("Ignored: " + ", ".join(f"`{field.name}`" for field in ignored))
+    return "<br>".join(lines) or "none"
 
 
 def _field(type_name: str, field: DataField, shape: StepShape) -> str:
     name = f"**`{field.name}`**" if field.required else f"`{field.name}`"
     note = field_doc_of(type_name, field.name, 2)
     kind = _KINDS_IN_SHORT.get(field.kind, KINDS[field.kind][0])
-    parts = [" or ".join(field.choices or note.choices) or kind]
+    parts = [", ".join(field.choices or note.choices) or kind]
     if field.least is not None and field.kind != "duration":
         parts.append(f"from {field.least:g}")
     if note.default is not None:
@@ -78,10 +91,11 @@ def _field(type_name: str, field: DataField, shape: StepShape) -> str:
 
 def level1() -> str:
     """Return the table of the step types of language version 1."""
-    lines = ["| type | does | fields (**bold**: required) | effect |", "| --- | --- | --- | --- |"]
+    lines = ["| type | fields (**bold**: required) | description, if different |", "| --- | --- | --- |"]
     for name, step_type in V1_STEP_TYPES.items():
-        does = _cell(ENTRIES[name].for_version(1).does)
-        lines.append(f"| `{name}` | {does} | {_level1_fields(step_type)} | {step_type.effect} |")
+        does = ENTRIES[name].for_version(1).does
+        difference = "" if name in SHAPES and does == ENTRIES[name].does else f" {_cell(does)}"
+        lines.append(f"| `{name}` | {_level1_fields(step_type)} |{difference} |")
     return "\n".join(lines) + "\n"
 
 

@@ -23,7 +23,7 @@ OPERATIONS: Final = "\n".join(
         *sorted((ROOT / "docs" / "operations").glob("*.md")),
     )
 )
-FAILURES: Final = (ROOT / "docs/concepts/failures.md").read_text()
+FAILURES: Final = (ROOT / "docs/internals/failure-matrix.md").read_text()
 TEXTS: Final = {
     str(page.relative_to(ROOT)): page.read_text()
     for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
