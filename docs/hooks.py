@@ -42,7 +42,9 @@ BESIDE: Final = {
 _BACKGROUND: Final = (
     "internals/adr/",
     "internals/analysis-methods.md",
+    "internals/asvs-evidence.md",
     "internals/failure-matrix.md",
+    "internals/threat-mitigations.md",
     "reference/changelog.md",
     "reference/commands.md",
     "reference/importers.md",
