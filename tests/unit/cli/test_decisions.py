@@ -271,9 +271,9 @@ async def test_a_command_with_wait_prints_its_normal_output_after_approval(
     node: ApprovalsNode, asked_by: CommandAsUser, file: str
 ) -> None:
     register = ("workflows", "register", file, "--wait")
-    status, out, _ = await run_with_decision(node, "agree", asked_by("art/authors", *register))
+    status, out, _ = await run_with_decision(node, "approve", asked_by("art/authors", *register))
     assert (status, out) == (0, "payout version 2\n")
-    status, out, err = await run_with_decision(node, "refuse", asked_by("art/authors", *register))
+    status, out, err = await run_with_decision(node, "reject", asked_by("art/authors", *register))
     assert (status, out) == (1, "")
     assert err == transcribed("rq-2", "jwt:fay", "so [2J\n")
 
@@ -282,11 +282,11 @@ async def test_several_changes_wait_together(node: ApprovalsNode, asked_by: Comm
     async with node.client("root", "admins") as root:
         ids = [(await root.start(workflow_id="payout")).id for _ in range(2)]
     status, _, err = await run_with_decision(
-        node, "refuse", asked_by("ann/operators", "executions", "cancel", *ids, "--wait"), 2
+        node, "reject", asked_by("ann/operators", "executions", "cancel", *ids, "--wait"), 2
     )
     assert (status, err.splitlines()[-1]) == (1, transcribed("2"))
     status, out, _ = await run_with_decision(
-        node, "agree", asked_by("ann/operators", "executions", "cancel", *ids, "--wait"), 2
+        node, "approve", asked_by("ann/operators", "executions", "cancel", *ids, "--wait"), 2
     )
     assert (status, [line.split()[0] for line in out.splitlines()]) == (0, ids)
 
@@ -296,7 +296,7 @@ async def test_run_can_wait_for_approval_without_waiting_for_the_execution(
 ) -> None:
     await put_rule(node, 'principal, action == Action::"executions:start", resource')
     run = ("run", "--id", "payout", "--no-wait")
-    status, out, _ = await run_with_decision(node, "agree", asked_by("ann/operators", *run, "--wait"))
+    status, out, _ = await run_with_decision(node, "approve", asked_by("ann/operators", *run, "--wait"))
     assert (status, (await asked_by("ann/operators", "executions", "show", out.strip())).out.split()[0]) == (
         0,
         out.strip(),

@@ -129,7 +129,7 @@ def requester_client(node: ApprovalsNode, group: str = "authors", address: str =
 
 
 async def call_and_decide(
-    node: ApprovalsNode, call: Callable[[Client], Awaitable[Any]], verb: str = "agree", **how: Any
+    node: ApprovalsNode, call: Callable[[Client], Awaitable[Any]], verb: str = "approve", **how: Any
 ) -> Any:
     """Make a call that waits for approval, let Fay decide it, and return the call's result."""
     requests: asyncio.Queue[ApprovalRequired] = asyncio.Queue()
@@ -181,7 +181,7 @@ async def test_a_long_response_is_complete_although_the_cluster_stores_only_part
 
 async def test_a_waiting_client_gets_an_error_on_rejection(node: ApprovalsNode) -> None:
     with pytest.raises(ChangeRequestNotExecuted, check=transcribed("rq-1", "jwt:fay", "so")):
-        await call_and_decide(node, lambda art: art.start(workflow_id="payout"), "refuse")
+        await call_and_decide(node, lambda art: art.start(workflow_id="payout"), "reject")
 
 
 async def test_a_timeout_leaves_the_request_open(node: ApprovalsNode) -> None:

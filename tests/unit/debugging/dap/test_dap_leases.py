@@ -35,7 +35,7 @@ class Cluster:
 
     async def list(self, **_: Any) -> Any:
         self.reached()
-        return [SimpleNamespace(id=id, problem=None, held=()) for id in self.ends]
+        return [SimpleNamespace(id=id, problem=None, paused=()) for id in self.ends]
 
     async def extend(self, id: str, *, for_s: float) -> None:
         self.reached()
