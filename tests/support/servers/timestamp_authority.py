@@ -24,13 +24,15 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from node.features.audit.log.timestamps import der
-from node.features.audit.log.timestamps.der import FIELD, OCTETS, SEQUENCE, SET, encode
-from node.features.audit.log.timestamps.rfc3161 import SHA256, SIGNED_DATA, STAMP_CONTENT, encode_imprint
+from tests.support.servers import der
+from tests.support.servers.der import FIELD, OCTETS, SEQUENCE, SET, encode
 
 Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 ALWAYS = (datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC))
 _PEM, _DER = serialization.Encoding.PEM, serialization.Encoding.DER
+SHA256 = der.oid("2.16.840.1.101.3.4.2.1")
+SIGNED_DATA = der.oid("1.2.840.113549.1.7.2")
+STAMP_CONTENT = der.oid("1.2.840.113549.1.9.16.1.4")
 _POLICY = "1.2.3.4.1"
 _CONFIG = f"""
 [tsa]
@@ -149,7 +151,7 @@ class TimeAuthority:
             SEQUENCE,
             der.integer(1),
             der.oid(_POLICY),
-            encode_imprint(digest),
+            encode(SEQUENCE, encode(SEQUENCE, SHA256, encode(der.NULL)), encode(OCTETS, digest)),
             der.integer(at_ms),
             encode(der.TIME, time.rstrip("0").rstrip(".").encode() + b"Z"),
             b"" if nonce is None else der.integer(nonce),

@@ -22,8 +22,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from node.features.audit.log.timestamps import der
-from node.features.audit.log.timestamps.rfc3161 import parse_timestamp
+from node.features.audit.log.timestamps.rfc3161 import members, parse_timestamp
 from tests.features.audit.log.archives import (
     CLUSTER,
     ELSEWHERE,
@@ -40,6 +39,7 @@ from tests.features.audit.log.archives import (
     text,
     write,
 )
+from tests.support.servers import der
 from tests.support.servers.timestamp_authority import ALWAYS, TimeAuthority
 
 Verdict = tuple[str, int | None] | None
@@ -818,8 +818,9 @@ def intermediate_with_a_name_that_is_an_octet_string(case: Case) -> Outcome:
 
 @damage
 def intermediate_with_an_unused_bit_set(case: Case) -> Outcome:
-    certificates = parse_timestamp(case.parties.stampers[1].stamp_at(bytes(32), START_MS)).signed_data[3]
-    signature = certificates.children(der.FIELD)[-1].children()[-1].content
+    signed = parse_timestamp(case.parties.stampers[1].stamp_at(bytes(32), START_MS)).signed_data
+    assert signed.certificates is not None
+    signature = bytes(members(signed.certificates[-1])[-1].data)
     return _replace_in_stamp(case, signature, b"\x01" + signature[1:-1] + b"\x01")
 
 

@@ -77,7 +77,7 @@ BROKEN = (ValueError, IndexError, RecursionError, zlib.error)  # what reading br
 
 
 class Fault(Exception):
-    """Its arguments: kind, cluster, segment, problem."""
+    """A fault in the archive. The arguments are its kind, cluster, segment and problem."""
 
 
 class CannotCheck(Exception):
@@ -111,7 +111,7 @@ class Stubs(NamedTuple):
 
 @contextmanager
 def looking_for(kind: str, cluster: str | None, number: int | None) -> Iterator[None]:
-    """What does not hold inside, or cannot be read, is a fault of this kind."""
+    """Report a failed check or unreadable data inside the block as a fault of this kind."""
     try:
         yield
     except BROKEN as error:
@@ -382,7 +382,7 @@ class Tree:
         self.roots.append(node)
 
     def root(self) -> bytes:
-        """Of one leaf at least."""
+        """Return the root hash. The tree must have at least one leaf."""
         node = self.roots[-1]
         for left in reversed(self.roots[:-1]):
             node = sha256(b"\1" + left + node).digest()

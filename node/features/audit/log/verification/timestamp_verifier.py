@@ -9,31 +9,38 @@ from __future__ import annotations
 import warnings
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Final
+from typing import Annotated, Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat import asn1
+from cryptography.hazmat.asn1 import TLV, Implicit
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from cryptography.x509 import ObjectIdentifier
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from node.features.audit.log.timestamps import der
 from node.features.audit.log.timestamps.rfc3161 import (
+    NULL,
+    OID,
+    SEQUENCE,
+    SET,
     SHA256,
     TimestampInvalid,
     TimestampToken,
+    members,
     parse_timestamp,
 )
 from node.identity.chain_signatures import is_signed_by
 
-_HASHES: Final[dict[bytes, hashes.HashAlgorithm]] = {
+_HASHES: Final[dict[ObjectIdentifier, hashes.HashAlgorithm]] = {
     SHA256: hashes.SHA256(),
-    der.oid("2.16.840.1.101.3.4.2.2"): hashes.SHA384(),
-    der.oid("2.16.840.1.101.3.4.2.3"): hashes.SHA512(),
+    ObjectIdentifier("2.16.840.1.101.3.4.2.2"): hashes.SHA384(),
+    ObjectIdentifier("2.16.840.1.101.3.4.2.3"): hashes.SHA512(),
 }
-_MESSAGE_DIGEST: Final = der.oid("1.2.840.113549.1.9.4")
-_SIGNING_CERTIFICATE: Final = der.oid("1.2.840.113549.1.9.16.2.12")
-_SIGNING_CERTIFICATE_2: Final = der.oid("1.2.840.113549.1.9.16.2.47")
+_MESSAGE_DIGEST: Final = ObjectIdentifier("1.2.840.113549.1.9.4")
+_SIGNING_CERTIFICATE: Final = ObjectIdentifier("1.2.840.113549.1.9.16.2.12")
+_SIGNING_CERTIFICATE_2: Final = ObjectIdentifier("1.2.840.113549.1.9.16.2.47")
 _SUPPORTED_EXTENSIONS: Final = (
     x509.BasicConstraints,
     x509.KeyUsage,
@@ -43,13 +50,15 @@ _SUPPORTED_EXTENSIONS: Final = (
 )
 """Extensions that may be critical."""
 _KNOWN_TO_OPENSSL: Final = {
-    *(der.oid(f"2.5.29.{arc}") for arc in (15, 17, 19, 30, 31, 32, 33, 36, 37, 54)),
-    *(der.oid(f"1.3.6.1.5.5.7.{arcs}") for arcs in ("1.7", "1.8", "1.14", "48.1.5")),
-    der.oid("2.16.840.1.113730.1.1"),
+    *(ObjectIdentifier(f"2.5.29.{arc}") for arc in (15, 17, 19, 30, 31, 32, 33, 36, 37, 54)),
+    *(ObjectIdentifier(f"1.3.6.1.5.5.7.{arcs}") for arcs in ("1.7", "1.8", "1.14", "48.1.5")),
+    ObjectIdentifier("2.16.840.1.113730.1.1"),
 }
 """OpenSSL allows these extensions to be critical (`X509_supported_extension`)."""
 _NAME_TAGS: Final = bytes.fromhex("03 0c 12 13 14 16 1c 1e")
 """Both OpenSSL and `cryptography` can read these string types in a name."""
+_SIGNED_ATTRIBUTES_TAG: Final = b"\xa0"
+_EXTENSIONS_TAG: Final = b"\xa3"
 _CERTIFICATES_MAX: Final = 16
 _PARSE_ERRORS: Final = (
     ValueError,
@@ -60,6 +69,23 @@ _PARSE_ERRORS: Final = (
     x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
 )
+
+
+@asn1.sequence
+class _IssuerAndSerialNumber:
+    issuer: TLV
+    serial: int
+
+
+@asn1.sequence
+class _SignerInfo:
+    version: int
+    signer: _IssuerAndSerialNumber
+    hash_algorithm: TLV
+    signed_attributes: TLV
+    signature_algorithm: TLV
+    signature: bytes
+    unsigned_attributes: Annotated[list[TLV] | None, Implicit(1)]
 
 
 def verify_timestamp(
@@ -82,37 +108,33 @@ def verify_timestamp(
 
 
 def _check_signed(token: TimestampToken, authorities: Sequence[x509.Certificate], check_issuer: bool) -> None:
-    version, algorithms, _, *optional, signers = token.signed_data
-    version.integer()
-    if [each.tag for each in optional] not in ([der.FIELD], [der.FIELD, der.FIELD + 1]):
+    signed = token.signed_data
+    if signed.certificates is None:
         raise TimestampInvalid("it does not include the certificate that signed it")
-    carried = [x509.load_der_x509_certificate(each.encoded) for each in optional[0].children(der.FIELD)]
+    carried = [x509.load_der_x509_certificate(asn1.encode_der(each)) for each in signed.certificates]
     if len(carried) > _CERTIFICATES_MAX:
         raise TimestampInvalid(f"it includes more than {_CERTIFICATES_MAX} certificates")
     for each in carried:
         _check_encoding(each)
-    (signer_info,) = signers.children(der.SET)
-    version, signer_id, algorithm, attributes, signed_by, signature, *unsigned = signer_info.children()
-    version.integer()
-    _algorithm_oid(signed_by)  # This field is unsigned, so the key type decides the algorithm.
-    if [each.tag for each in unsigned] not in ([], [der.FIELD + 1]):
-        raise ValueError("there is data after the signature")
-    if _algorithm_oid(algorithm) not in [_algorithm_oid(each) for each in algorithms.children(der.SET)]:
+    (info,) = (each.parse(_SignerInfo) for each in members(signed.signers, SET))
+    _algorithm_oid(info.signature_algorithm)  # This field is unsigned, so the key type decides the algorithm.
+    algorithm = _algorithm_oid(info.hash_algorithm)
+    if algorithm not in [_algorithm_oid(each) for each in members(signed.hash_algorithms, SET)]:
         raise ValueError("the signer's hash algorithm is not declared")
-    hash = _HASHES.get(_algorithm_oid(algorithm))
+    hash = _HASHES.get(algorithm)
     if hash is None:
         raise TimestampInvalid("it is signed with a hash that is not SHA-256, SHA-384 or SHA-512")
-    signer = _signer_among(carried, signer_id)
-    _check_signature(
-        signer, signature.content_as(der.OCTETS), der.encode(der.SET, attributes.content_as(der.FIELD)), hash
-    )
+    signer = _signer_among(carried, info.signer)
+    # The signature covers the attributes with the tag of a set (RFC 5652, section 5.4).
+    _check_signature(signer, info.signature, SET + asn1.encode_der(info.signed_attributes)[1:], hash)
     signed_attributes = {
-        kind.encoded: values for kind, values in (each.children() for each in attributes.children(der.FIELD))
+        kind.parse(ObjectIdentifier): values
+        for kind, values in map(members, members(info.signed_attributes, _SIGNED_ATTRIBUTES_TAG))
     }
-    (content_digest,) = signed_attributes[_MESSAGE_DIGEST].children(der.SET)
+    (content_digest,) = members(signed_attributes[_MESSAGE_DIGEST], SET)
     content = hashes.Hash(hash)
-    content.update(token.content)
-    if content_digest.content_as(der.OCTETS) != content.finalize():
+    content.update(signed.enclosed.content)
+    if content_digest.parse(bytes) != content.finalize():
         raise TimestampInvalid("its signature does not match its time or digest")
     _check_signing_certificate(signer, signed_attributes)
     _check_purpose(signer)
@@ -125,28 +147,28 @@ def _check_signed(token: TimestampToken, authorities: Sequence[x509.Certificate]
 def _check_encoding(certificate: x509.Certificate) -> None:
     """Reject malformed names and key parameters that `cryptography` tolerates."""
     _names = certificate.subject, certificate.issuer  # Names are decoded only when they are accessed.
-    fields = der.decode_one(certificate.tbs_certificate_bytes).children()
-    _, issuer, _, subject, key = (each.children() for each in fields if each.tag == der.SEQUENCE)
-    if any(each.tag not in (der.NULL, der.OID, der.SEQUENCE) for each in key[0].children()):
+    fields = asn1.decode_der(list[TLV], certificate.tbs_certificate_bytes)
+    _, issuer, _, subject, key = (members(each) for each in fields if each.tag_bytes == SEQUENCE)
+    if any(each.tag_bytes not in (NULL, OID, SEQUENCE) for each in members(key[0])):
         raise ValueError("the parameters of a key are malformed")
     for part in (*issuer, *subject):
-        if any(each.children()[1].tag not in _NAME_TAGS for each in part.children(der.SET)):
+        if any(members(each)[1].tag_bytes not in _NAME_TAGS for each in members(part, SET)):
             raise ValueError("a name contains a value that is not a string")
 
 
-def _algorithm_oid(algorithm: der.DerValue) -> bytes:
-    name, *parameters = algorithm.children()
+def _algorithm_oid(algorithm: TLV) -> ObjectIdentifier:
+    name, *parameters = members(algorithm)
     if len(parameters) > 1:
         raise ValueError("an algorithm must have at most one parameter value")
-    if any(each.tag != der.SEQUENCE and each.encoded != der.encode(der.NULL) for each in parameters):
-        raise ValueError("the parameters of an algorithm are malformed")
-    return name.oid()
+    if parameters and parameters[0].tag_bytes != SEQUENCE:
+        parameters[0].parse(asn1.Null)
+    return name.parse(ObjectIdentifier)
 
 
-def _signer_among(carried: Sequence[x509.Certificate], signer_id: der.DerValue) -> x509.Certificate:
-    issuer, serial = signer_id.children()
+def _signer_among(carried: Sequence[x509.Certificate], named: _IssuerAndSerialNumber) -> x509.Certificate:
+    issuer = asn1.encode_der(named.issuer)
     for each in carried:
-        if each.serial_number == serial.integer() and each.issuer.public_bytes() == issuer.encoded:
+        if each.serial_number == named.serial and each.issuer.public_bytes() == issuer:
             return each
     raise TimestampInvalid("it does not include the certificate that signed it")
 
@@ -166,23 +188,23 @@ def _check_signature(
         raise TimestampInvalid("its signature is not a valid ECDSA or RSA (PKCS #1 v1.5) signature") from None
 
 
-def _check_signing_certificate(signer: x509.Certificate, attributes: dict[bytes, der.DerValue]) -> None:
+def _check_signing_certificate(signer: x509.Certificate, attributes: dict[ObjectIdentifier, TLV]) -> None:
     """Check that the signed attributes identify the certificate, so that another with the same key cannot
     replace it.
     """
     kinds = [kind for kind in (_SIGNING_CERTIFICATE_2, _SIGNING_CERTIFICATE) if kind in attributes]
     if not kinds:
         raise TimestampInvalid("its signature does not name a certificate")
-    (value,) = attributes[kinds[0]].children(der.SET)
-    certificates, *_ = value.children()
-    first, *_ = certificates.children()
-    named, *rest = first.children()
+    (value,) = members(attributes[kinds[0]], SET)
+    certificates, *_ = members(value)
+    first, *_ = members(certificates)
+    named, *rest = members(first)
     # The first version of the attribute always uses SHA-1.
     hash = hashes.SHA1() if kinds[0] == _SIGNING_CERTIFICATE else _HASHES[SHA256]  # noqa: S303
-    if named.tag == der.SEQUENCE:
+    if named.tag_bytes == SEQUENCE:
         hash = _HASHES[_algorithm_oid(named)]
         named, *_ = rest
-    if named.content_as(der.OCTETS) != signer.fingerprint(hash):
+    if named.parse(bytes) != signer.fingerprint(hash):
         raise TimestampInvalid("its signature refers to a certificate other than the included one")
 
 
@@ -245,11 +267,11 @@ def _check_carried_issuer(
         )
 
 
-def _critical_oids(certificate: x509.Certificate) -> set[bytes]:
+def _critical_oids(certificate: x509.Certificate) -> set[ObjectIdentifier]:
     """List the critical extensions without decoding their values, which OpenSSL reads more leniently."""
-    last = der.decode_one(certificate.tbs_certificate_bytes).children()[-1]
-    extensions = der.decode_one(last.content).children() if last.tag == der.FIELD + 3 else []
-    return {name.encoded for name, *critical, _ in (each.children() for each in extensions) if critical}
+    last = asn1.decode_der(list[TLV], certificate.tbs_certificate_bytes)[-1]
+    extensions = asn1.decode_der(list[TLV], bytes(last.data)) if last.tag_bytes == _EXTENSIONS_TAG else []
+    return {name.parse(ObjectIdentifier) for name, *critical, _ in map(members, extensions) if critical}
 
 
 def _is_valid(certificate: x509.Certificate, at: datetime) -> bool:
