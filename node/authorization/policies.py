@@ -144,8 +144,8 @@ class AccessPolicy(NamedTuple):
     """How long emergency calls may proceed before their approval, or 0 if they may not."""
     step_actions: tuple[str, ...] = ()
     """The step actions that the policy names. Empty for a policy about API callers."""
-    reads_signers: bool = False
-    """Whether the policy reads `context.signers`."""
+    names_deploy: bool = False
+    """Whether the policy names the action `code:deploy`, in its scope or in a condition."""
 
 
 class PoliciesInvalid(ValueError):
@@ -243,8 +243,13 @@ def _to_access_policy(id: str, policy: Any) -> AccessPolicy:
         agreement,
         urgent_s,
         of_steps,
-        references_signers(policy["conditions"]),
+        _contains(policy, {"type": "Action", "id": Permission.DEPLOY}),
     )
+
+
+def _contains(value: Any, part: Any) -> bool:
+    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+    return value == part or any(_contains(each, part) for each in inner)
 
 
 def _validate_statements(statements: Sequence[str]) -> tuple[dict[int, Any], dict[int, list[str]]]:

@@ -172,10 +172,10 @@ class OidcClient:
 
     # ---- the device flow --------------------------------------------------------------------------------------
 
-    async def begin_device(self, *, fresh: bool = False, check_fresh: bool = True) -> DeviceCode:
+    async def begin_device(self, *, fresh: bool = False) -> DeviceCode:
         """Start a device login. Raises ApiError if the issuer has no device flow, or refuses the request.
 
-        `fresh` asks the issuer to authenticate the user again. With `check_fresh`, `finish_device` verifies this.
+        `fresh` asks the issuer to authenticate the user again. `finish_device` verifies this.
         """
         discovery = await self._get_discovery()
         if "device_authorization_endpoint" not in discovery:
@@ -187,7 +187,7 @@ class OidcClient:
             )
         # RFC 8628 does not include PKCE, so the challenge is sent only if the issuer refuses a request without it.
         form, verifier = self._authorization_parameters(discovery, fresh), secrets.token_urlsafe(32)
-        fresh_since = int(self._unix_clock()) if fresh and check_fresh else 0
+        fresh_since = int(self._unix_clock()) if fresh else 0
         response = await self._post("device_authorization_endpoint", form, form | _challenge(verifier))
         if response.error is not None:
             raise self._refusal(response.error, "the device flow")

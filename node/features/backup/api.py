@@ -46,7 +46,7 @@ from node.features.backup.queries import (
     ResumeClusterMutation,
 )
 from node.features.triggers.runs.after_restore import PendingPeriod
-from node.schema.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.json_fields import Doc, Envelope, TimeText
 from node.schema.pages import Page
 from thaiyyal.api.backup import FAILURE_MARK, KEYS_HEADER
@@ -298,9 +298,6 @@ async def backup(
 
     The backup has all partitions except those whose data must stay within some regions.
     """
-    # Below these feature levels, the leader may not know the options.
-    with_logs = logs and call.node.level() >= LEVEL_0_23
-    with_audit = audit and call.node.level() >= AUDIT_LOG_LEVEL
     if call.request.method == "HEAD":
         return Reply(b"", content_type="application/octet-stream")
     backups = call.server.singleton(_ActiveBackups)
@@ -316,7 +313,7 @@ async def backup(
         if partition or call.node.partitions.directory.partitions:
             several = ClusterBackup(call, partition)
         source = call.node.admin.backup if several is None else several.chunks
-        parts = source(with_keys=bool(keys), with_audit=with_audit, with_logs=with_logs)
+        parts = source(with_keys=bool(keys), with_audit=bool(audit), with_logs=bool(logs))
         first = await anext(parts, b"")  # a failure to start gives an error status, not a truncated stream
     except BaseException:
         backups.count -= 1

@@ -1,7 +1,7 @@
 """The first audit record of a restored or recovered cluster, which names the old cluster and its last record.
 
-It is reported like an API call without a command. Every feature level supports that, so the state of an older release
-stays compatible with that release.
+It is reported like an API call without a command. Every feature level supports that, so it also works on the state in
+an older release's backup.
 """
 
 from __future__ import annotations

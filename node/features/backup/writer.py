@@ -116,7 +116,7 @@ async def _count_node_time(coordinator: Coordinator) -> None:
 
     A backup has no members, so this time could not be added after a restore, and the work done in it would appear free.
     """
-    if coordinator.is_leading and coordinator.state.level >= CountNodeTime.feature_level:
+    if coordinator.is_leading:
         with suppress(ThaiyyalError, TimeoutError):
             async with asyncio.timeout(_COUNT_S):
                 await coordinator.commands.propose(CountNodeTime())

@@ -45,7 +45,7 @@ from node.schema.json_fields import Doc, Envelope, from_fields
 from node.schema.pages import Page
 
 TAG: Final = "dead-letter queue"
-TAG_ABOUT: Final = "Steps that failed permanently and wait to be redriven, resolved or purged"
+TAG_ABOUT: Final = "The dead-letter queue (DLQ): failed steps that wait to be redriven, resolved or purged"
 
 age_s_max: Final = 999_999_999.0
 _EXPORT_PAGE: Final = 200

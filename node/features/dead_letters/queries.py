@@ -22,7 +22,7 @@ from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.operations.replacement_values import check_replacement_value
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.interventions import CHANGED, Wrapped, as_intervention
+from node.coordinator.run.commands.interventions import CHANGED, Intervene, Wrapped
 from node.coordinator.run.retries.loop_progress import is_loop
 from node.coordinator.run.retries.retry_tracking import belongs_to
 from node.coordinator.run.retries.revival import why_writes_would_repeat
@@ -142,8 +142,8 @@ class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
             inputs = {program.plan.step_ids[step]: value for step, value in values.items()}
             view = replace(view, inputs=inputs, item=item)
         writes = (await report_writes(leader, x, program, dead_letter)).writes
-        # Below feature level 20 the report is empty, but the error still shows whether the step's own write is in
-        # doubt.
+        # The report lacks the writes that release 0.22.0 sent, but the error still shows whether the
+        # step's own write is in doubt.
         is_own_doubt = view.in_doubt and program.writes[dead_letter.segment]
         return replace(view, writes=writes, in_doubt=is_own_doubt or any(write.in_doubt for write in writes))
 
@@ -227,9 +227,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
             )
         else:
             command = c.ResolveDeadLetterCommand(dead_letter.number, value)
-        await leader.commands.propose(
-            as_intervention(command, about, leader.state.level), size=len(value or b"")
-        )
+        await leader.commands.propose(Intervene(command, about), size=len(value or b""))
 
     async def _is_done(self, leader: Coordinator) -> bool:
         """Return whether the execution's journal shows this action for this dead letter."""
@@ -307,9 +305,7 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
     def _command(self, leader: Coordinator, numbers: list[int]) -> c.Command:
         if self.action == "redrive":
             return c.RedriveDeadLettersCommand(numbers)
-        return as_intervention(
-            c.PurgeDeadLettersCommand(numbers), f"batch of {len(numbers)}", leader.state.level
-        )
+        return Intervene(c.PurgeDeadLettersCommand(numbers), f"batch of {len(numbers)}")
 
     def _check_rights(self, leader: Coordinator, workflow_id: str) -> None:
         leader.authorizer.check_workflow(workflow_id)

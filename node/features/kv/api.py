@@ -146,9 +146,7 @@ async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvV
         raise invalid_value("value", "is a masked value: provide the real value")
     classified = PutClassifiedKvMutation(**asdict(put), sets_subjects=fields.subject is not None)
     if not classes:
-        return await call.call_leader(
-            put if call.node.level() < PutClassifiedKvMutation.feature_level else classified
-        )
+        return await call.call_leader(classified)
     row, encryptor = await new_key_row(call, classes, fields.subject)
     # Use a keyed hash, because a plain hash would let anyone confirm a guess of the value.
     operation = put.operation and encryptor.hash_text("kv", repr((put.operation, classes, row.subjects)))

@@ -9,9 +9,7 @@ from msgspec import Meta
 from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.responses.problems import invalid_value
-from node.errors import Conflict
 from node.language.messages import NewDataKey
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.class_keys import ClassEncryptor, ClassKeys, hash_subjects, new_seed
 from node.values.classified_format import DataClasses, KeyScope, merge_classes
 from node.values.data_subjects import SubjectInvalid, normalize_subject, subjects_max
@@ -39,13 +37,8 @@ async def new_key_row(
 ) -> tuple[NewDataKey, ClassEncryptor]:
     """Return a new key row and its encryptor, for the value that a call stores.
 
-    Raises ApiError or Conflict, or RequestInvalid if there is no master key.
+    Raises ApiError, or RequestInvalid if there is no master key.
     """
-    if call.node.level() < CLASSIFICATION_LEVEL:
-        raise Conflict(
-            f"`class` and `subject` require cluster feature level {CLASSIFICATION_LEVEL}: upgrade all nodes "
-            "first"
-        )
     tenant_key = await call.node.opening.class_key(call.caller.tenant)
     try:
         digests = hash_subjects(tenant_key, _subject_list(subjects))

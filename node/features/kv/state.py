@@ -224,7 +224,7 @@ CHANGES: Final = Table(
 
 
 class KvClassification(Struct, array_like=True, frozen=True):
-    """The classification of a key-value entry. It requires CLASSIFICATION_LEVEL.
+    """The classification of a key-value entry.
 
     The value is encrypted under `row`, which belongs to the entry and is deleted with the value. `row` is None if the
     value has no data class. `says_subjects` means that the request set `subject`, so an empty list is intentional.

@@ -60,7 +60,6 @@ class RegionService(BackgroundService):
             calls=node.calls,
             watch=node.watch,
             applied_here=None if coordinator is None else lambda: coordinator.replica.applied_index,
-            level=node.level,
         )
         self._relay = ChunkRelay(topology, node.calls, node.payloads)
         self._partition = SimulatedPartition(node.mesh, node.discovery)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.authorization.caller import resolve_actor
-from node.cluster.rpc.queries import Mutation, OnceKey, Query
+from node.cluster.rpc.queries import Mutation, OnceKey
 from node.errors import NotFound, Problem, RequestInvalid, Unavailable
 from node.features.regions import state
 from node.features.regions.drain_status import RegionDrainView, drain_view
@@ -34,16 +34,6 @@ def region_operations(leader: Coordinator) -> RegionOperations:
         [drain_view(leader, region) for region in sorted(regions.drained)],
         [drill_view(leader, drill) for drill in reversed(regions.drills.values())],
     )
-
-
-class GetRegionOperations(Query[RegionOperations], frozen=True, tag=1):
-    """Returns the drains and drills."""
-
-    method = "engine.region_doings"
-    allowed_callers = "any node"
-
-    async def execute(self, leader: Coordinator) -> RegionOperations:
-        return region_operations(leader)
 
 
 class DrainRegionMutation(Mutation[RegionDrainView], frozen=True, tag=461):

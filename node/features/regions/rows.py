@@ -1,4 +1,4 @@
-"""The replicated state of regions: drains, the home region, and failover drills. From feature level 19 on.
+"""The replicated state of regions: drains, the home region, and failover drills.
 
 A region has no row of its own, and exists as long as a member names it (node/identity/sites.py). All rows here
 describe the cluster's nodes, so backups omit them, like the members.

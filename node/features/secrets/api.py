@@ -13,11 +13,9 @@ from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.vault_manager import SECRET_BYTES_MAX, EncryptionOverview, SecretView, check_secret_name
-from node.errors import Conflict
 from node.features.secrets.locations import parse_secret_location, place_chars_max
 from node.features.secrets.partitions import with_other_partitions
 from node.features.secrets.queries import LinkSecretMutation, UnlinkSecretMutation
-from node.schema.feature_levels import LINKED_SECRETS_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Count, Doc, Envelope, Flattened
 
 TAG: Final = "workflows"
@@ -100,7 +98,6 @@ async def link(call: Call, body: LinkBody) -> Secrets:
     """Link a secret to an external store, replacing any secret of that name. Nodes fetch it when a step reads it."""
     name, place = call.parameters["name"], parse_secret_location(body.place)
     check_secret_name(name)
-    _check_level(call)
     await call.call_leader(LinkSecretMutation(callers_tenant(), name, str(place)))
     return await call.node.vault.list_secrets(callers_tenant())
 
@@ -115,21 +112,8 @@ async def link(call: Call, body: LinkBody) -> Secrets:
 )
 async def unlink(call: Call, *, force: _Force = False) -> Secrets:
     """Remove the link to an external secret. The external store is not changed."""
-    _check_level(call)
     await call.call_leader(UnlinkSecretMutation(callers_tenant(), call.parameters["name"], force))
     return await call.node.vault.list_secrets(callers_tenant())
-
-
-def _check_level(call: Call) -> None:
-    """Raise Conflict if the cluster feature level is too low for linked secrets.
-
-    The check is made here because a worker has no replica to consult, and an older leader could not decode the request.
-    """
-    if UNANNOUNCED_LEVEL < call.node.level() < LINKED_SECRETS_LEVEL:
-        raise Conflict(
-            f"links to secret stores require cluster feature level {LINKED_SECRETS_LEVEL}: upgrade all "
-            "nodes first (`thaiyyal-node cluster members` shows their versions)"
-        )
 
 
 @Route(
@@ -141,7 +125,7 @@ def _check_level(call: Call) -> None:
     is_dry_run=True,
 )
 async def encryption(call: Call) -> Encryption:
-    """List the master keys by id, and how much is encrypted under each."""
+    """List the master keys for encryption at rest by id, and how much is encrypted under each."""
     return await _encryption(call)
 
 

@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Protocol, Self
 
+from cachetools import FIFOCache
+
 from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.background import BackgroundService, NodeContext
 from node.errors import ThaiyyalError
@@ -60,8 +62,8 @@ class LinkedSecrets(BackgroundService):
         self._fetcher = SecretFetcher(access_broker, stores, own)
         self._outages = StoreOutageTracker()
         self._fetches: dict[AccessSession, dict[tuple[str, str], asyncio.Task[Any]]] = {}
-        self._past_requests: dict[StepPrincipal, dict[str, None]] = {}
-        self._slow_until: dict[tuple[str, str], float] = {}
+        self._past_requests: FIFOCache[StepPrincipal, FIFOCache[str, None]] = FIFOCache(_KNOWN_MAX)
+        self._slow_until: FIFOCache[tuple[str, str], float] = FIFOCache(_KNOWN_MAX)
         access_broker.set_linked_secrets(self)
 
     @classmethod
@@ -117,7 +119,7 @@ class LinkedSecrets(BackgroundService):
             while not task.done() and not (await asyncio.wait([task], timeout=pause_s))[0]:
                 waited_s, outage = clocks.awake() - started_at, self._outage_reason(visit.tenant, name)
                 if waited_s > _SLOW_S:
-                    _put_lru(self._slow_until, (visit.tenant, name), clocks.awake() + _SLOW_TTL_S, _KNOWN_MAX)
+                    self._slow_until[visit.tenant, name] = clocks.awake() + _SLOW_TTL_S
                 store = self._links(visit.tenant).get(name, "").partition(":")[0]
                 text = f"the secret {name}: its store {store} {outage or 'has not answered yet'}"
                 if is_urgent and (outage or waited_s >= timeout_s):
@@ -138,9 +140,9 @@ class LinkedSecrets(BackgroundService):
         fetches = self._fetches.setdefault(visit, {})
         if (step, name) not in fetches:
             step_name = visit.name(step)
-            past_requests = self._past_requests.get(step_name, {})
-            _put_lru(past_requests, name, None, _NAMES_MAX)
-            _put_lru(self._past_requests, step_name, past_requests, _KNOWN_MAX)
+            past_requests = self._past_requests.get(step_name) or FIFOCache(_NAMES_MAX)
+            past_requests[name] = None
+            self._past_requests[step_name] = past_requests
             fetches[step, name] = asyncio.get_running_loop().create_task(self._fetch(visit, step, name))
         if is_first:
             visit.at_end(lambda: self._end(visit))
@@ -199,11 +201,3 @@ class LinkedSecrets(BackgroundService):
         Further steps then do not wait, because each would block the runner's event loop in turn.
         """
         return self._slow_until.get((tenant, name), 0.0) > clocks.awake() + _SLOW_TTL_S - 2 * _SLOW_S
-
-
-def _put_lru(known: dict[Any, Any], key: object, value: object, count_max: int) -> None:
-    """Insert an entry as the newest, evicting the oldest if the dict is full."""
-    known.pop(key, None)
-    if len(known) >= count_max:
-        del known[next(iter(known))]
-    known[key] = value

@@ -8,6 +8,8 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from cachetools import FIFOCache
+
 from node.authorization.audiences import STORE_AUDIENCE
 from node.authorization.step_evaluator import StepPrincipal
 from node.errors import ThaiyyalError
@@ -53,7 +55,7 @@ class SecretFetcher:
             name: (_create_reader(name, store, node_paths), asyncio.Semaphore(reads_max))
             for name, store in declared.items()
         }
-        self._cache: dict[_Key, tuple[float, Any]] = {}
+        self._cache: FIFOCache[_Key, tuple[float, Any]] = FIFOCache(remembered_max)
         self._reads: dict[tuple[AccessSession, str, str, str], _Read] = {}  # visit, step, store, path
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -128,9 +130,6 @@ class SecretFetcher:
         visit.at_end(revoke)
 
     def _add_to_cache(self, key: _Key, value: Any, ttl_s: float) -> None:
-        self._cache.pop(key, None)
-        if len(self._cache) >= remembered_max:
-            del self._cache[next(iter(self._cache))]
         until = clocks.elapsed() + ttl_s
         self._cache[key] = until, value
         asyncio.get_running_loop().call_later(ttl_s, self._evict, key, until)

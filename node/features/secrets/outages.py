@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from cachetools import FIFOCache
+
 from node.errors import ThaiyyalError
 from node.features.secrets.locations import SecretLocation
 from node.features.secrets.store import StoreOutage
@@ -35,7 +37,7 @@ class StoreOutageTracker:
     """Tracks the stores and paths that one node currently cannot read."""
 
     def __init__(self) -> None:
-        self._known: dict[_Key, _Outage] = {}
+        self._known: FIFOCache[_Key, _Outage] = FIFOCache(_OUTAGES_MAX)
 
     def reason(self, tenant: str, location: SecretLocation) -> str:
         """Return why the last read failed, such as "cannot be reached", or "" if there is no outage."""
@@ -88,8 +90,6 @@ class StoreOutageTracker:
                 "a secret store is unavailable; tasks are waiting for it",
                 extra={"event": "secrets.store_away", "store": key[0], "reason": text},
             )
-            if len(self._known) >= _OUTAGES_MAX:
-                del self._known[next(iter(self._known))]
         self._known.setdefault(key, _Outage(text)).text = text
 
     def _clear(self, *keys: _Key) -> None:

@@ -25,7 +25,7 @@ from node.features.backup.writer import write_backup
 from node.features.executions.step_logs.backup import LINES
 from node.features.executions.step_logs.lines import StepLogReadRequest
 from node.features.executions.step_logs.store import StepLogSettings, StepLogStore
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, REGIONS_LEVEL
+from node.schema.feature_levels import LEVEL_0_22, LEVEL_0_23, LEVEL_0_24
 from raft.storage_api import Config
 from tests.features.backup.test_backup import back_up, node
 from tests.support.nodes.embedded_node import embedded_node, run_cli
@@ -65,8 +65,8 @@ def access_of(rig: Rig) -> tuple[bool, str]:
     ("level", "keep_tokens", "expected"),
     [
         (LEVEL_0_23, False, (False, "viewer", LEVEL_0_24)),
-        (REGIONS_LEVEL, False, (False, "viewer", LEVEL_0_24)),
-        (REGIONS_LEVEL, True, (True, "admin", LEVEL_0_24)),
+        (LEVEL_0_22, False, (False, "viewer", LEVEL_0_24)),
+        (LEVEL_0_22, True, (True, "admin", LEVEL_0_24)),
     ],
 )
 @pytest.mark.parametrize("how", ["restore", "recover"])

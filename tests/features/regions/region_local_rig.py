@@ -22,7 +22,6 @@ from node.cluster.rpc.leader_progress import (
     LEADER_PROGRESS,
     report_progress,
 )
-from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
 from node.features import leader_request_types
 from node.features.regions.local_reads.lag_monitor import ReplicaLagMonitor, ReplicaLagSettings
@@ -73,9 +72,7 @@ class RegionNode:
         )
         vicinity.unconfirmed_s = lambda: 60.0 if self.name[0] == rig.cut_region else 0.0
         applied = None if coordinator is None else lambda: coordinator.replica.applied_index
-        LocalReadRouter(
-            topology=vicinity, calls=calls, watch=watch, applied_here=applied, level=lambda: LEVEL
-        )
+        LocalReadRouter(topology=vicinity, calls=calls, watch=watch, applied_here=applied)
         rig.closing.push_async_callback(ChunkRelay(vicinity, calls, node.payloads).close)
         self.engine = ClusterEngine(node_id=self.name, local=coordinator, calls=calls, watch=watch)
         if coordinator is None or node.raft is None:

@@ -9,7 +9,6 @@ from typing import Any
 import jsonschema
 import pytest
 
-from node.errors import Conflict, Unavailable
 from node.features.editor.test_runs.planning.context import ResolutionContext
 from node.features.editor.test_runs.planning.derive import derive_test_run
 from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow
@@ -26,9 +25,9 @@ from node.language.policies.regions import REGION
 from node.language.policies.schema import policy_schema, workflow_policy_schema
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.versions.difference import diff_definitions
+from node.schema.feature_levels import LEVEL_0_24
 from node.worker.capabilities import WorkerCapabilities
 from tests.support.findings import findings_of
-from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import Transcribed, transcribed
 
 EAST, BOTH = {"region": "us-east"}, {"prefer": ["us-east", "eu-west"]}
@@ -121,12 +120,6 @@ def test_language_version_1_ignores_workflow_regions_so_they_are_refused(own: An
     assert places(plan_of(derived))[-1] == {}
 
 
-@pytest.mark.parametrize("own", [EAST, {"prefer": "speed"}])
-async def test_a_workflow_with_ignored_regions_runs_below_the_regions_feature_level(own: Any) -> None:
-    async with v2(level=18) as it:
-        assert (await it.run(flow(None, whole=own, level=1))).status == "completed"
-
-
 def test_the_region_of_a_workflow_does_not_cut_its_python_steps_apart_as_node_labels_do() -> None:
     def segments(whole: Any) -> int:
         workflow = flow(None, None, whole=whole)
@@ -161,15 +154,6 @@ def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
     assert places(plan_of(changed)) == [EAST]
 
 
-@pytest.mark.parametrize("drawn", [flow(EAST), flow(None, whole=BOTH)])
-async def test_a_workflow_with_regions_cannot_start_or_register_below_feature_level_19(drawn: Any) -> None:
-    async with v2(level=18) as it:
-        for attempt in (it.start(drawn), it.register("placed", drawn)):
-            with pytest.raises((Conflict, Unavailable), check=transcribed(19)):
-                await attempt
-        assert not it.engine.state.definitions
-
-
 def checked(drawn: Any, *, rests: bool = False) -> ObstacleChecker:
     takers = [
         CandidateWorker("n0", None, {REGION: "eu-west"}, 0),
@@ -177,7 +161,7 @@ def checked(drawn: Any, *, rests: bool = False) -> ObstacleChecker:
     ]
     calm: Any = {"paused_queues": [], "secrets": {}, "encrypted_by": [], "is_full": False, "levels": {}}
     situation = ClusterReadiness(
-        takers=takers, means=[WorkerCapabilities()], leader=takers[0], level=19, **calm
+        takers=takers, means=[WorkerCapabilities()], leader=takers[0], level=LEVEL_0_24, **calm
     )
     return ObstacleChecker(plan_of(drawn), situation, names_nodes=True)
 

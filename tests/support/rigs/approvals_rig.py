@@ -107,7 +107,7 @@ async def approvals_node(data_dir: Path, *, level: int = LEVEL, **parts: Any) ->
         missing: Any = Missing()
         told: list[ReportedCall] = []
         rights = CallAuthorizationService(engine.call_leader, it.engine.authorizer)
-        decisions = ChangeRequestService(engine.call_leader, it.engine, lambda: it.engine.state.level)
+        decisions = ChangeRequestService(engine.call_leader, it.engine)
         api = Api(
             ApiDependencies(
                 engine=engine,

@@ -114,7 +114,6 @@ async def test_another_node_finishes_a_login_whether_pkce_is_required_or_rejecte
 async def test_a_device_code_without_state_is_unchanged_so_that_older_nodes_can_poll_with_it() -> None:
     node = Strict().node()
     assert (await node.begin_device()).device_code == DEVICE_CODE
-    assert (await node.begin_device(fresh=True, check_fresh=False)).device_code == DEVICE_CODE
 
 
 async def test_a_device_login_works_at_google(secret_file: Path) -> None:

@@ -17,7 +17,7 @@ from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.permissions import Permission
 from node.authorization.policies import PoliciesInvalid, parse_policies, rules_bytes_max
 from node.authorization.step_evaluator import StepAction, StepPolicyEvaluator
-from node.errors import Conflict, Problem, RequestInvalid, Unavailable
+from node.errors import Problem, RequestInvalid, Unavailable
 from node.features.access.egress_log.background import EgressLogRecorder
 from node.features.access.egress_log.queries import EgressLogEntry, EgressLogView, GetEgressLog
 from node.features.access.egress_log.report import (
@@ -27,7 +27,6 @@ from node.features.access.egress_log.report import (
     merge_entries,
     suggest_policies,
 )
-from node.schema.feature_levels import EGRESS_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, from_fields, schema_name
 
 TAG: Final = "access control"
@@ -156,7 +155,7 @@ async def get_egress_log(
         bool, Doc("1 generates `connect` rules for each step instead of each workflow.")
     ] = False,
 ) -> AnyReply:
-    """List the resources that steps used or were denied, with matching policies.
+    """Get the egress log: the resources that steps used or were denied, with matching policies.
 
     A first access appears almost immediately. Counts and times of last use may lag by a minute.
     """
@@ -195,7 +194,7 @@ async def get_egress_log(
     is_dry_run=True,
 )
 async def plan_egress_policy(call: Call, body: ReachPlanBody) -> AnyReply:
-    """Preview which recorded step accesses the given policies would block or newly allow.
+    """Preview which accesses in the egress log the given policies would block or newly allow.
 
     Whether a host is public is inferred from its name.
     """
@@ -227,11 +226,6 @@ async def plan_egress_policy(call: Call, body: ReachPlanBody) -> AnyReply:
 
 
 async def _fetch_egress_log(call: Call, log_query: GetEgressLog) -> EgressLogView:
-    # The leader may be too old to understand the query.
-    if UNANNOUNCED_LEVEL < call.node.level() < EGRESS_LOG_LEVEL:
-        raise Conflict(
-            f"the egress log requires cluster feature level {EGRESS_LOG_LEVEL}: upgrade all nodes first"
-        )
     with suppress(Unavailable):  # No steps run in this process.
         await call.node.service(EgressLogRecorder).flush()
     found = await call.call_leader(log_query)

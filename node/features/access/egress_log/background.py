@@ -34,7 +34,6 @@ from node.features.access.egress_log.state import (
 )
 from node.features.access.egress_log.suggestions import NO_PORT, redact_secrets, suggest_fix
 from node.language.messages import try_number_of
-from node.schema.feature_levels import EGRESS_LOG_LEVEL
 from node.worker.broker.access_broker import AccessEvent, AccessSession, StepRefused, refusal_text
 from node.worker.messages import LogLine
 
@@ -255,10 +254,8 @@ class EgressLogRecorder(BackgroundService):
                 await leader.commands.propose(PruneEgressLog())
 
     async def _send(self) -> bool:
-        """Send all due accesses and return whether that succeeded. They stay buffered while the feature level is too
-        low.
-        """
-        while self._node.level() >= EGRESS_LOG_LEVEL and (batch := self._buffer.take()):
+        """Send all due accesses and return whether that succeeded."""
+        while batch := self._buffer.take():
             try:
                 await self._node.call_leader(ReportEgress(self._observations(batch)))
             except WrongPartition:
@@ -316,5 +313,4 @@ class EgressLogRecorder(BackgroundService):
     async def drain(self) -> None:
         """Report the remaining denials and accesses before shutdown."""
         self._flush_audit_counts()
-        if self._node.level() >= EGRESS_LOG_LEVEL:
-            await self.flush(DRAIN_S)
+        await self.flush(DRAIN_S)

@@ -345,7 +345,7 @@ async def _unknown_names_in_policies(call: Call, text: str) -> list[str]:
 
 
 async def _unknown_name_notes(call: Call, named: dict[str, list[str]]) -> list[str]:
-    """Return warnings for unknown workflows and steps. Errors are ignored, as an older leader lacks this query."""
+    """Return warnings for unknown workflows and steps. Errors are ignored, because the warnings are optional."""
     with suppress(ThaiyyalError):
         return await call.call_leader(FindUnknownPolicyNames(named)) if named else []
     return []
@@ -391,7 +391,7 @@ async def list_grants(call: Call) -> Grants:
     resource="Tenant",
 )
 async def grant_role(call: Call, body: GrantBody) -> GrantResponse:
-    """Grant a temporary role, or request one for an admin to approve."""
+    """Grant a temporary role (just-in-time access), or request one for an admin to approve."""
     mutation = GrantRoleRequest(
         call.caller.tenant,
         f"g-{secrets.token_hex(3)}",

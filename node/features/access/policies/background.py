@@ -12,6 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Self
 
+from cachetools import TTLCache
+
 from node.api.shared.queries import ListPermissions
 from node.authorization.caller import Caller, current_caller
 from node.authorization.evaluator import AuthorizationDecision, PolicyResource
@@ -24,7 +26,6 @@ from node.coordinator.leader.security.authorization_context import caller_cache_
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.errors import ThaiyyalError, Unavailable
 from node.features.access.policies.queries import AuthorizeCall, HasPoliciesOrGrants, ReportGrantUsage
-from node.schema.feature_levels import ACCESS_POLICIES_LEVEL, UNANNOUNCED_LEVEL
 
 CACHE_TTL_S: Final = 5.0
 USAGE_REPORT_INTERVAL_S: Final = 60.0
@@ -41,29 +42,27 @@ class CallAuthorizationService(BackgroundService):
     def of(cls, node: NodeContext) -> Self:
         """Create the service for a node."""
         rights = node.coordinator.authorizer if node.coordinator is not None else None
-        return cls(
-            node.call_leader, rights, node.level, node.watch.is_standby, node.watch.has_current_access_data
-        )
+        return cls(node.call_leader, rights, node.watch.is_standby, node.watch.has_current_access_data)
 
     def __init__(
         self,
         call_leader: LeaderCaller,
         rights: Authorizer | None,
-        level: Callable[[], int] = lambda: ACCESS_POLICIES_LEVEL,
         is_standby: Callable[[], bool] = lambda: False,
         is_current: Callable[[], bool] = lambda: True,
     ) -> None:
         """Create the service. `rights` belongs to the node's replica, and is None if the node has none."""
         self._call_leader = call_leader
         self._rights = rights
-        self._level = level
         self._is_standby = is_standby
         self._is_current = is_current
-        self._loop = asyncio.get_running_loop()
-        self._has_policies_cache: dict[tuple[str, bool, bool], tuple[bool, float]] = {}
-        self._verdicts: dict[
-            tuple[object, Permission, PolicyResource, bool], tuple[AuthorizationDecision, float]
-        ] = {}
+        clock = asyncio.get_running_loop().time
+        self._has_policies_cache: TTLCache[tuple[str, bool, bool], bool] = TTLCache(
+            _CACHED_MAX, CACHE_TTL_S, clock
+        )
+        self._verdicts: TTLCache[tuple[object, Permission, PolicyResource, bool], AuthorizationDecision] = (
+            TTLCache(_CACHED_MAX, CACHE_TTL_S, clock)
+        )
 
     def _may_use_replica(self, caller: Caller) -> bool:
         rights = self._rights
@@ -76,20 +75,14 @@ class CallAuthorizationService(BackgroundService):
         """Return whether the caller's tenant has policies or grants, or None if the leader must be asked."""
         if self._rights is not None and self._may_use_replica(caller):
             return self._rights.has_rules_or_grants(caller.tenant)
-        # The leader may be too old to understand the query.
-        if UNANNOUNCED_LEVEL < self._level() < ACCESS_POLICIES_LEVEL:
-            return False
-        cached = self._has_policies_cache.get((caller.tenant, allows_local_reads(), is_irrevocable(caller)))
-        return cached[0] if cached is not None and cached[1] > self._loop.time() else None
+        return self._has_policies_cache.get((caller.tenant, allows_local_reads(), is_irrevocable(caller)))
 
     async def learn(self, tenant: str) -> bool:
         """Fetch and cache whether the tenant has policies or grants."""
         given = await self._call_leader(HasPoliciesOrGrants(tenant))
-        if len(self._has_policies_cache) >= _CACHED_MAX:
-            self._has_policies_cache.clear()
         # The leader responds to an irrevocable caller even if its copy of the cluster's rules has expired.
         key = tenant, allows_local_reads(), is_irrevocable(current_caller())
-        self._has_policies_cache[key] = given, self._loop.time() + CACHE_TTL_S
+        self._has_policies_cache[key] = given
         return given
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
@@ -107,13 +100,9 @@ class CallAuthorizationService(BackgroundService):
         if self._rights is not None and self._may_use_replica(caller):
             return self._rights.verdict(caller, permission, thing)
         key = caller_cache_key(caller), permission, thing, allows_local_reads()
-        cached = self._verdicts.get(key)
-        if cached is not None and cached[1] > self._loop.time():
-            return cached[0]
-        verdict = await self._call_leader(AuthorizeCall(permission, thing))
-        if len(self._verdicts) >= _CACHED_MAX:
-            self._verdicts.clear()
-        self._verdicts[key] = verdict, self._loop.time() + CACHE_TTL_S
+        verdict = self._verdicts.get(key)
+        if verdict is None:
+            verdict = self._verdicts[key] = await self._call_leader(AuthorizeCall(permission, thing))
         return verdict
 
     async def permitted(self, caller: Caller) -> list[Permission]:

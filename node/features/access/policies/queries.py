@@ -52,12 +52,7 @@ from node.errors import (
 from node.features.access.policies import state as commands
 from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
 from node.features.access.policies.token_names import check_token_exists
-from node.schema.feature_levels import (
-    CONNECTIONS_LEVEL,
-    LEVEL_0_23,
-    LEVEL_0_24,
-    STEP_POLICIES_LEVEL,
-)
+from node.schema.feature_levels import LEVEL_0_24
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -167,23 +162,12 @@ async def validate_policy_text(text: str) -> tuple[AccessPolicy, ...]:
 def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> None:
     """Raise `Conflict` or `Unavailable` if a policy needs a feature level that the cluster lacks."""
     for rule in policies:
-        if f'"id": "{Permission.DEPLOY}"' in rule.canonical_json:
-            what, level = f"names {Permission.DEPLOY}", LEVEL_0_24
-        elif '"attr": "intervention"' in rule.canonical_json or '"attr": "parent"' in rule.canonical_json:
-            what, level = "reads context.intervention or context.parent", LEVEL_0_23
-        elif "use" in rule.step_actions or 'type": "Connection"' in rule.canonical_json:
-            what, level = "applies to connections", CONNECTIONS_LEVEL
-        elif rule.step_actions or rule.reads_signers:
-            what, level = (
-                "applies to steps" if rule.step_actions else "reads context.signers",
-                STEP_POLICIES_LEVEL,
-            )
-        else:
+        if not rule.names_deploy:
             continue
         try:
-            leader.commands.check_level(level)
+            leader.commands.check_level(LEVEL_0_24)
         except (Conflict, Unavailable) as error:
-            raise type(error)(f"the rule {rule.id!r} {what}; {error.message}") from None
+            raise type(error)(f"the rule {rule.id!r} names {Permission.DEPLOY}; {error.message}") from None
 
 
 def _check_approval_policy_changes(

@@ -25,7 +25,6 @@ from node.api.shared.partitions import UnavailablePartitions, query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.run.approvals.decisions import login_of
 from node.coordinator.state.auth.rbac import ALL
-from node.errors import Conflict
 from node.features.access.reviews.entries import AccessReviewEntry, deny_all_policy
 from node.features.access.reviews.queries import (
     FindReviewEntries,
@@ -34,7 +33,6 @@ from node.features.access.reviews.queries import (
     ListReviewEntries,
     RecordReviewDecisions,
 )
-from node.schema.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Doc, NullIfEmpty, Timestamp, from_fields, schema_name
 
 TAG: Final = "access control"
@@ -104,8 +102,7 @@ class Review(Struct, frozen=True):
 
 @Route("GET /v1/access/review", "listReview", Permission.ACCESS, problems=(400, 409, 503), is_dry_run=True)
 async def list_review(call: Call, *, limit: Limit = 500, cursor: Cursor = None) -> Review:
-    """List everyone with access to the tenant, with their permissions, last use and last review."""
-    _check_feature_level(call)
+    """Get an access review: everyone with access to the tenant, with their permissions, last use and last review."""
     found = await call.call_leader(ListReviewEntries((cursor or "")[:300], limit))
     entries = [EntryResponse.of(entry, login_of(call.caller.subject)) for entry in found.entries]
     others, unavailable = set(found.other_tenants), tuple[str, ...]()
@@ -118,7 +115,7 @@ async def list_review(call: Call, *, limit: Limit = 500, cursor: Cursor = None) 
 
 @Route("POST /v1/access/review", "answerReview", Permission.ACCESS, problems=VALIDATED_UPDATE_PROBLEMS)
 async def answer_review(call: Call, body: ReviewBody) -> AnyReply | None:
-    """Keep or revoke the access of review entries.
+    """Keep or revoke the entries of an access review.
 
     Each decision is recorded in the audit log. Revoking an entry revokes the token, ends the grant, removes the
     signer's keys, or adds a policy that denies the person everything. If the request fails, the decisions before the
@@ -132,7 +129,6 @@ async def answer_review(call: Call, body: ReviewBody) -> AnyReply | None:
             "take_away",
             f"{login_of(call.caller.subject)} is your own login: only another admin can revoke it",
         )
-    _check_feature_level(call)
     entries = await call.call_leader(FindReviewEntries(keep, take_away))
     if keep:
         await call.call_leader(RecordReviewDecisions(entries[: len(keep)], True))
@@ -157,11 +153,3 @@ async def _revocation_call(call: Call, entry: AccessReviewEntry) -> CapturedCall
     return CapturedCall(
         "", "PUT", path, "application/json", as_json({"text": text, "if_revision": rules.revision})
     )
-
-
-def _check_feature_level(call: Call) -> None:
-    """Raise `Conflict` if the leader may be too old to understand review requests."""
-    if UNANNOUNCED_LEVEL < call.node.level() < COMPLIANCE_LEVEL:
-        raise Conflict(
-            f"access reviews require cluster feature level {COMPLIANCE_LEVEL}: upgrade all nodes first"
-        )

@@ -17,7 +17,6 @@ from node.authorization.permissions import Permission
 from node.coordinator.state.auth import api_tokens
 from node.errors import Conflict
 from node.features.access.sessions.background import SessionService
-from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Doc, Envelope, Timestamp
 
 TAG: Final = "SSO"
@@ -52,9 +51,8 @@ async def create_session(call: Call) -> NewSession:
     The session ends after one hour without a renewal, 12 hours after the login, or when its credential ends.
     """
     credential = await _credential(call)
-    if parsed := api_tokens.parse(credential):
-        call.check_level(LEVEL_0_23, "sessions")
-    elif not credential.startswith(LOCAL_PREFIX):
+    parsed = api_tokens.parse(credential)
+    if not parsed and not credential.startswith(LOCAL_PREFIX):
         raise Conflict("only an API token or the local credential can start a session; send one of them")
     text, session = await call.node.service(SessionService).create(parsed[0] if parsed else "")
     if parsed:

@@ -13,6 +13,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Self, cast
 
+from cachetools import FIFOCache
+
 from node.api.auth.authentication import SESSION_PREFIX, Unauthenticated
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.cluster.background import BackgroundService, NodeContext
@@ -21,7 +23,6 @@ from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller, Query
 from node.coordinator.state.commands import Command
 from node.coordinator.state.state import State
-from node.errors import ThaiyyalError
 from node.features.access.sessions.queries import (
     CreateSessionRequest,
     EndSessionRequest,
@@ -31,7 +32,6 @@ from node.features.access.sessions.queries import (
 )
 from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession, ConsoleSessions
 from node.features.access.sessions.state import EndSession as EndSessionCommand
-from node.schema.feature_levels import LEVEL_0_23, UNANNOUNCED_LEVEL
 from node.system import clocks
 
 CACHE_S: Final = 5.0
@@ -50,7 +50,7 @@ class SessionService(BackgroundService):
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service of a node."""
-        return cls(node.call_leader, node.level, node.watch.has_current_access_data, AccessCopies(node))
+        return cls(node.call_leader, node.watch.has_current_access_data, AccessCopies(node))
 
     @staticmethod
     def recovery_commands(state: State) -> list[Command]:
@@ -60,16 +60,14 @@ class SessionService(BackgroundService):
     def __init__(
         self,
         call_leader: LeaderCaller,
-        level: Callable[[], int],
         has_replica: Callable[[], bool],
         copies: AccessCopies | None = None,
     ) -> None:
         self._copies = copies or AccessCopies()
         self._call_leader = call_leader
-        self._level = level
         self._has_replica = has_replica
         self._local = ConsoleSessions()
-        self._cached: dict[tuple[Query[Any], bool], tuple[object, float]] = {}
+        self._cached: FIFOCache[tuple[Query[Any], bool], tuple[object, float]] = FIFOCache(_CACHED_MAX)
         self._rates = CallerRateLimiter(clocks.elapsed)
         self.wall: Callable[[], float] = clocks.wall
 
@@ -78,7 +76,7 @@ class SessionService(BackgroundService):
         digest, session = _digest(text), None
         if text.startswith(_LOCAL_PREFIX):
             session = self._local.get(digest)
-        elif not self._is_upgrading():
+        else:
             query = FindSession(digest)
             if self._has_replica():
                 session = await self._call_leader(query, stale=True)
@@ -93,12 +91,7 @@ class SessionService(BackgroundService):
         query = IsJwtRevoked(_jwt_digest(jwt))
         if self._has_replica():
             return await self._call_leader(query, stale=True)
-        try:
-            return not self._is_upgrading() and await self._lookup(query)
-        except ThaiyyalError:
-            if self._is_upgrading():  # The node may have learned the feature level only during the lookup.
-                return False
-            raise
+        return await self._lookup(query)
 
     async def create(self, token_id: str) -> tuple[str, ConsoleSession]:
         """Start a session for an API token, or for the local credential if `token_id` is "". Return its token too."""
@@ -132,10 +125,6 @@ class SessionService(BackgroundService):
         await self._call_leader(EndSessionRequest(_jwt_digest(jwt), ttl_s))
         self._forget(IsJwtRevoked(_jwt_digest(jwt)))
 
-    def _is_upgrading(self) -> bool:
-        """Return whether the leader may run a release without sessions. Level 1 means that the level is not known."""
-        return UNANNOUNCED_LEVEL < self._level() < LEVEL_0_23
-
     async def _lookup[T](self, query: Query[T], *, is_limited: bool = False) -> T:
         key, now = (query, allows_local_reads()), clocks.elapsed()
         cached = self._cached.get(key)
@@ -144,8 +133,6 @@ class SessionService(BackgroundService):
         if is_limited:
             self._rates.take("this node", _LOOKUPS_PER_S_MAX, limit="session_lookups_per_s_max")
         found = cast(T, await self._read(query))
-        if len(self._cached) >= _CACHED_MAX:
-            self._cached.clear()
         if found is not None:  # A replica of this region may not have a new session yet.
             self._cached[key] = found, now + CACHE_S
         return found

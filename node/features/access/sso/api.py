@@ -24,11 +24,12 @@ from node.authorization.caller import Caller, set_caller
 from node.authorization.permissions import Permission
 from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
-from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Doc, Envelope, Rounded, Seconds, from_fields
 
 TAG: Final = "SSO"
-TAG_ABOUT: Final = "Single sign-on (OpenID Connect) for the CLI and the console"
+TAG_ABOUT: Final = (
+    "Sessions, and single sign-on (SSO) with OpenID Connect (OIDC), for the CLI and the console"
+)
 
 LOGINS_PER_S_MAX: Final = 10.0
 """The rate limit per IP address. The CLI polls every five seconds, and a whole office may share one address."""
@@ -101,9 +102,7 @@ async def get_login_options(call: Call) -> LoginOptions:
 @Route("POST /v1/login/device", "beginDeviceLogin", Permission.OPEN, problems=_PROBLEMS)
 async def start_device_login(call: Call, *, fresh: _Fresh = False) -> DeviceCode:
     """Start a device login (RFC 8628), in which the user enters a code in a browser."""
-    # The check changes the device code, which a node of release 0.22.0 could then not poll with.
-    check_fresh = call.node.level() >= LEVEL_0_23
-    return await _issuer(call).begin_device(fresh=fresh, check_fresh=check_fresh)
+    return await _issuer(call).begin_device(fresh=fresh)
 
 
 @Route(

@@ -27,7 +27,7 @@ from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import NotFound, Problem
 from node.features.access.policies.deploy_notes import deploy_notes
 from node.features.access.tokens.background import ApiAccess
-from node.features.access.tokens.leader import GrantableRole, needs_cost_level
+from node.features.access.tokens.leader import GrantableRole
 from node.features.access.tokens.queries import (
     ConfirmApiTokenRequest,
     ConfirmGrantRequest,
@@ -43,11 +43,13 @@ from node.features.access.tokens.responses import (
     WhoAmI,
 )
 from node.language.policies import policy, resources
-from node.schema.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.json_fields import from_fields
 
 TAG: Final = "access control"
-TAG_ABOUT: Final = "API tokens and tenant quotas"
+TAG_ABOUT: Final = (
+    "API tokens, access policies (RBAC), just-in-time access, access reviews, the egress log and quotas"
+)
 
 RECOVERY_S: Final = 3600.0
 ttl_s_max: Final = 3650 * 86400.0
@@ -137,8 +139,6 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
 
     The token's secret is returned only in this response.
     """
-    if body.documents_only:  # An older leader would create a token with the role's full permissions.
-        call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
     if body.deploys:
         call.check_level(LEVEL_0_24, "tokens that deploy code")
         await call.check(Permission.CLUSTER_ADMIN, CLUSTER)  # The code runs on the nodes of all tenants.
@@ -261,15 +261,12 @@ async def list_quotas(call: Call) -> Quotas:
     """List the tenants that have their own quotas."""
     call.query()
     directory = call.node.partitions.directory
-    if directory.partitions:
-        found = {
-            tenant: quota
-            for name, quotas in (await query_partitions(call, ListQuotas())).complete().items()
-            for tenant, quota in quotas.items()
-            if directory.placement_of(tenant).partition == name  # Both partitions have it during a move.
-        }
-    else:  # An older leader does not know the query.
-        found = await call.node.service(ApiAccess).quotas()
+    found = {
+        tenant: quota
+        for name, quotas in (await query_partitions(call, ListQuotas())).complete().items()
+        for tenant, quota in quotas.items()
+        if directory.placement_of(tenant).partition == name  # Both partitions have it during a move.
+    }
     return [from_fields(QuotaResponse, quota, tenant=tenant) for tenant, quota in sorted(found.items())]
 
 
@@ -303,7 +300,5 @@ async def set_quota(call: Call) -> QuotaResponse:
     quota, keep = Quota(**given), tuple(name for name in QUOTA_SCHEDULING_FIELDS if name not in given)
     if given and given.keys().isdisjoint(QUOTA_ADMISSION_FIELDS):
         keep += QUOTA_ADMISSION_FIELDS
-    if needs_cost_level(quota, keep):
-        call.check_level(COST_LEVEL, "CPU quotas, memory quotas and shares")
     stored = await call.node.service(ApiAccess).set_quota(tenant, quota, keep)
     return from_fields(QuotaResponse, stored, tenant=tenant)

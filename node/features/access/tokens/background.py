@@ -14,13 +14,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Self
 
 import msgspec
+from cachetools import FIFOCache
 from msgspec import Struct
 
 from node.api.auth.authentication import TENANT_NAME, printable
@@ -119,7 +119,9 @@ class ApiAccess(BackgroundService):
         self._settings = settings or AccessServiceSettings()
         self._clock = clock
         self._leader_client = LeaderClient(calls, watch, clock=clock, rng=rng)
-        self._cache: OrderedDict[tuple[str, bool], tuple[ApiToken | None, float]] = OrderedDict()
+        self._cache: FIFOCache[tuple[str, bool], tuple[ApiToken | None, float]] = FIFOCache(
+            self._settings.cached_max
+        )
         """Cached lookups, by token ID and by whether a regional replica may have supplied the result."""
         self._lookups = (0.0, 0)  # (second, lookups in that second)
         self._used: dict[str, None] = {}
@@ -146,9 +148,6 @@ class ApiAccess(BackgroundService):
             from_default = partial(self._find, id, is_local_read=is_local_read)
             found: ApiToken | None = await self._copies.read(API_TOKENS.name, id, ApiToken, from_default)
         self._cache[id, is_local_read] = (found, now + self._settings.cache_ttl_s)
-        self._cache.move_to_end((id, is_local_read))
-        if len(self._cache) > self._settings.cached_max:
-            self._cache.popitem(last=False)
         return found
 
     async def _find(self, id: str, *, is_local_read: bool) -> ApiToken | None:
@@ -281,10 +280,8 @@ class ApiAccess(BackgroundService):
     ) -> Quota:
         """Durably set a quota, leaving the fields in `keep` unchanged, and return the resulting quota."""
         check_tenant(tenant)
-        found: Quota | None = await self._call_leader(
-            "set_quota", _SetQuota(tenant, quota, keep), Quota | None
-        )
-        return quota if found is None else found
+        stored: Quota = await self._call_leader("set_quota", _SetQuota(tenant, quota, keep), Quota)
+        return stored
 
     async def _call_leader(
         self, method: str, request: Struct, response_type: Any, patience_s: float = 20.0
@@ -320,7 +317,7 @@ class ApiAccess(BackgroundService):
         async def quotas(_: _Find) -> dict[str, Quota]:
             return await registry.quotas()
 
-        async def set_quota(request: _SetQuota) -> Quota | None:
+        async def set_quota(request: _SetQuota) -> Quota:
             return await registry.set_quota(request.tenant, request.quota, request.keep)
 
         def register[T](method: str, kind: type[T], handler: Callable[[T], Awaitable[Any]]) -> None:

@@ -12,14 +12,12 @@ from node.authorization.permissions import ROLES, Permission, permits, role_rank
 from node.coordinator.run import commands as c
 from node.coordinator.state.auth.access import (
     NO_QUOTA,
-    QUOTA_ADMISSION_FIELDS,
-    QUOTA_SCHEDULING_FIELDS,
     Quota,
 )
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.errors import Forbidden
 from node.features.access.tokens.state import ApiTokensUsed, CreateApiToken, RevokeApiToken
-from node.schema.feature_levels import APPROVAL_QUORUM_LEVEL, COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -55,19 +53,13 @@ class AccessRegistry:
 
         `grantable` comes from the partition of the caller's tenant, if that is another one.
         """
-        if token.documents_only:
-            self._coordinator.commands.check_level(GRAPHQL_LEVEL)
         if token.deploys:
             self._coordinator.commands.check_level(LEVEL_0_24)
         now = self._coordinator.cluster_clock.now()
         ttl_s = min(ttl_s, self._longest_life_s(current_caller(), token.role, grantable))
         above_until = now + token.above_until if token.above_until else 0.0
         by = self._coordinator.authorizer.token_of(token.created_by)
-        through = (
-            by.external_creator
-            if by is not None and self._coordinator.state.level >= APPROVAL_QUORUM_LEVEL
-            else ""
-        )
+        through = by.external_creator if by is not None else ""
         token = replace(token, expires_at=now + ttl_s, above_until=above_until, made_through=through)
         command = CreateApiToken(token, audits_name=self._coordinator.state.level >= LEVEL_0_24)
         created: ApiToken = await self._coordinator.commands.propose(command, size=len(token.name) + 200)
@@ -112,16 +104,8 @@ class AccessRegistry:
         await self._coordinator.commands.read_barrier()
         return dict(sorted(self._coordinator.replica.state.access.quotas.items()))
 
-    async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...]) -> Quota | None:
-        """Set a tenant's quota and return the result. An empty quota removes all limits except the fields in `keep`.
-
-        Below feature level 14, return None: the result equals `quota`, and older nodes expect an empty response.
-        """
-        if needs_cost_level(quota, keep):
-            self._coordinator.commands.check_level(COST_LEVEL)
-        if self._coordinator.state.level < COST_LEVEL:
-            await self._coordinator.commands.propose(c.SetQuota(tenant, quota))
-            return None
+    async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...]) -> Quota:
+        """Set a tenant's quota and return the result. An empty quota removes all limits except the fields in `keep`."""
         await self._coordinator.commands.propose(c.SetQuota(tenant, quota, keep))
         return self._coordinator.replica.state.access.quotas.get(tenant, NO_QUOTA)
 
@@ -131,10 +115,3 @@ def may_see(caller: Caller | None, token: ApiToken) -> bool:
     if caller is None or token.tenant == caller.tenant:
         return True
     return caller.everywhere and permits(caller, Permission.ACCESS)  # A role in one tenant is not enough.
-
-
-def needs_cost_level(quota: Quota, keep: tuple[str, ...]) -> bool:
-    """Return whether a node of an older release would apply this quota change incorrectly."""
-    return any(getattr(quota, name) is not None for name in QUOTA_SCHEDULING_FIELDS) or not set(
-        keep
-    ).isdisjoint(QUOTA_ADMISSION_FIELDS)

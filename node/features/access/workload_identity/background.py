@@ -12,7 +12,7 @@ import msgspec
 from node.authorization.audiences import CERTIFICATE_AUDIENCE
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
-from node.errors import Conflict, NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
+from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
 from node.features.access.workload_identity.key_manager import WorkloadKeyManager
 from node.features.access.workload_identity.queries import (
     PUBLISHED,
@@ -23,7 +23,6 @@ from node.features.access.workload_identity.queries import (
 )
 from node.features.access.workload_identity.signer import WorkloadCredentialSigner, names_per_s_max
 from node.features.access.workload_identity.state import get_issuer_state
-from node.schema.feature_levels import UNANNOUNCED_LEVEL, WORKLOAD_IDENTITY_LEVEL
 from node.worker.broker.access_broker import AccessSession
 
 SIGN_TIMEOUT_S: Final = 30.0
@@ -100,12 +99,6 @@ class WorkloadIdentityService(BackgroundService):
         times.append(now)
 
     async def _call_leader(self, method: str, payload: bytes, timeout_s: float) -> bytes:
-        # The leader may be too old to understand the request.
-        if UNANNOUNCED_LEVEL < self._node.level() < WORKLOAD_IDENTITY_LEVEL:
-            raise Conflict(
-                f"workload identity requires cluster feature level {WORKLOAD_IDENTITY_LEVEL}: upgrade all "
-                "nodes first (`thaiyyal-node cluster members` shows their versions)"
-            )
         try:
             return await self._leader_client.call(method, payload, patience_s=timeout_s, repeatable=True)
         except (NotLeader, OutcomeUnknown) as error:

@@ -37,7 +37,6 @@ from node.features.access.workload_identity.state import (
     get_issuer_state,
 )
 from node.identity.sites import site_of
-from node.schema.feature_levels import WORKLOAD_IDENTITY_LEVEL
 from node.system.beat import until_beat
 
 log = logging.getLogger(__name__)
@@ -141,7 +140,7 @@ class WorkloadKeyManager:
             reconciled_at = loop.time()
 
     async def _reconcile(self) -> None:
-        if self._coordinator.state.level < WORKLOAD_IDENTITY_LEVEL or self._node.watch.leader_id is None:
+        if self._node.watch.leader_id is None:
             return
         if not self._is_issuer_reported:
             await self._report_issuer()

@@ -20,7 +20,6 @@ from node.features.approvals.change_requests.background import ChangeRequestServ
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body
 from node.features.approvals.change_requests.inbox import read_inbox, read_involved_approvals
 from node.features.approvals.change_requests.label_moves import parse_label_move
-from node.features.approvals.change_requests.legacy_approvals import approval_from_list
 from node.features.approvals.change_requests.queries import (
     PAGE_SIZE,
     ApproveChangeRequestMutation,
@@ -38,12 +37,13 @@ from node.features.approvals.change_requests.render import (
 )
 from node.features.approvals.change_requests.views import ChangeRequestView
 from node.features.approvals.conversations.responses import ApprovalResponse
-from node.schema.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
 from node.schema.json_fields import Doc, Envelope
 from node.schema.pages import Page
 
 TAG: Final = "approvals and change requests"
-TAG_ABOUT: Final = "Change requests: API calls that need a second person's approval"
+TAG_ABOUT: Final = (
+    "Approval steps, and change requests: API calls that need a second person's (four-eyes) approval"
+)
 
 
 class DecisionBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -108,12 +108,7 @@ async def get_approval(call: Call) -> ApprovalResponse:
     It is visible to anyone who may read the execution, to its approvers, and to an initiator who was asked for
     information.
     """
-    approval_query = await approval_query_of(call)
-    # An older leader lists no loop paths.
-    is_legacy = call.node.level() < STEP_ADDRESSING_LEVEL and not approval_query.path
-    return ApprovalResponse.of(
-        await (approval_from_list(call, approval_query) if is_legacy else call.call_leader(approval_query))
-    )
+    return ApprovalResponse.of(await call.call_leader(await approval_query_of(call)))
 
 
 @Route("GET /v1/decisions/{id}", "getDecision", Permission.VIEW, problems=(404, 503), resource="Tenant")
@@ -123,9 +118,7 @@ async def get_change_request(call: Call) -> ChangeRequestResponse:
         call.node.opening, await call.call_leader(GetChangeRequest(_request_number(call)))
     )
     is_open = view.sees_before or (bool(view.urgent) and view.status == WAITING)
-    requested_move = (
-        parse_label_move(decode_stored_call(view)) if is_open and call.node.level() >= LABELS_LEVEL else None
-    )
+    requested_move = parse_label_move(decode_stored_call(view)) if is_open else None
     if (
         requested_move is not None
         and (move := await call.call_leader(GetLabelMovePreview(view.number, *requested_move))) is not None

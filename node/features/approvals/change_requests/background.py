@@ -11,11 +11,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Self
 
 import msgspec
+from cachetools import FIFOCache
 from msgspec.structs import replace
 
 from node.api.audit.call_reports import describe_failed_reply, is_internal_error
@@ -50,7 +50,7 @@ from node.features.approvals.change_requests.queries import (
     SubmitChangeRequest,
 )
 from node.features.approvals.change_requests.render import decode_stored_call, encode_response, waiting_reply
-from node.features.approvals.change_requests.state import EraseChangeRequestKeys, RefreshRequestLogin
+from node.features.approvals.change_requests.state import EraseChangeRequestKeys
 from node.features.approvals.change_requests.views import ChangeRequestView
 from node.supervision.supervisor import report_fault
 from node.system.beat import until_beat
@@ -80,17 +80,16 @@ class ChangeRequestService(BackgroundService):
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        return cls(node.call_leader, node.coordinator, node.level)
+        return cls(node.call_leader, node.coordinator)
 
-    def __init__(
-        self, call_leader: LeaderCaller, coordinator: Coordinator | None, level: Callable[[], int]
-    ) -> None:
+    def __init__(self, call_leader: LeaderCaller, coordinator: Coordinator | None) -> None:
         self._call_leader = call_leader
         self._coordinator = coordinator
-        self._level = level
         self._api: CallReplayer | None = None
         self._loop = asyncio.get_running_loop()
-        self._reported_logins: dict[str, tuple[AuthenticatedIdentity, float]] = {}
+        self._reported_logins: FIFOCache[str, tuple[AuthenticatedIdentity, float]] = FIFOCache(
+            _REPORTED_LOGINS_MAX
+        )
         self._partition_logins = PartitionLoginReporter()
 
     def open(self, api: CallReplayer) -> None:
@@ -300,8 +299,6 @@ class ChangeRequestService(BackgroundService):
 
     def is_news(self, login: AuthenticatedIdentity) -> bool:
         """Return whether a login's claims should be reported to the leader, and if so, record them as reported."""
-        if self._level() < RefreshRequestLogin.feature_level:
-            return False
         reported, now = self._reported_logins.get(login.subject), self._loop.time()
         if (
             reported is not None
@@ -309,8 +306,6 @@ class ChangeRequestService(BackgroundService):
             and (reported[0] == login or reported[0].issued_at > login.issued_at)
         ):
             return False
-        if len(self._reported_logins) >= _REPORTED_LOGINS_MAX:
-            self._reported_logins.clear()
         self._reported_logins[login.subject] = login, now + REPORT_AGAIN_S
         return True
 

@@ -33,7 +33,7 @@ class StoreChangeRequest(Command, frozen=True, tag=150):
 
     tenant: str
     request: ChangeRequest
-    key: NewDataKey | None = None  # the key of `request.encrypted_body`; from feature level 8 on
+    key: NewDataKey | None = None  # the key of `request.encrypted_body`
 
     def apply(self, t: Transition) -> CommandResponse:
         request, key = replace(self.request, at=t.now), self.key

@@ -24,7 +24,7 @@ from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
 from node.api.senders.deliveries import read_delivery
 from node.api.senders.parsing import TooManyFormFields, header_map
-from node.api.shared.queries import SendSignal, SendSignalToStep
+from node.api.shared.queries import SendSignalToStep
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.authorization.caller import LINK, Caller, acting_as, set_caller
 from node.authorization.permissions import Permission
@@ -50,7 +50,6 @@ from node.features.approvals.signed_links.routing import in_partition_of_link
 from node.language import codec
 from node.language.v2.steps.approval_decisions import DECISION_FORMAT_HINT
 from node.language.values import Value
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.signed_links import PATH, LinkClaims, verify_link_token
 
 TAG: Final = "signed links"
@@ -234,11 +233,8 @@ async def _send(call: Call, claims: LinkClaims) -> None:
     key = f"link/{signal}/{digest}"
     try:
         await refuse_rounded_decimals(call, body, payload, signal=signal, execution_id=id)
-        if claims.round or call.node.level() >= LEVEL_0_23:
-            step, path = claims.round or ("", ())
-            await call.call_leader(SendSignalToStep(id, signal, payload, key, step, path, digest=content))
-        else:
-            await call.call_leader(SendSignal(id, signal, payload, key))
+        step, path = claims.round or ("", ())
+        await call.call_leader(SendSignalToStep(id, signal, payload, key, step, path, digest=content))
     except (Conflict, RequestInvalid) as error:
         raise await _public_error(call, error, claims) from None
 

@@ -26,14 +26,12 @@ from node.api.router import Route
 from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
-from node.errors import Conflict
 from node.features.audit.compliance.checks import CHECKS, ComplianceCheck
 from node.features.audit.compliance.findings import DAY_MS
 from node.features.audit.compliance.queries import GenerateComplianceReport
 from node.features.audit.compliance.report import ComplianceReport, ReportPeriod
 from node.features.audit.compliance.standards import STANDARDS
 from node.features.audit.log.partitions import chain_leader
-from node.schema.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Doc, Schema, schema_name
 
 TAG: Final = "compliance"
@@ -145,11 +143,6 @@ async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
     )
     if period.until <= period.since:
         raise invalid_query("to", f"{parameters['to']} is before the first day, {parameters['from']}")
-    # An older leader cannot decode the query. Level 1 means not yet known.
-    if UNANNOUNCED_LEVEL < call.node.level() < COMPLIANCE_LEVEL:
-        raise Conflict(
-            f"compliance reports require cluster feature level {COMPLIANCE_LEVEL}: upgrade all nodes first"
-        )
     cluster = str(call.node.facts().get("cluster_id", ""))
     has_partitions = period.tenant is None and bool(call.node.partitions.directory.partitions)
     call_leader = await chain_leader(call, DEFAULT_PARTITION if has_partitions else "", period.tenant)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from cachetools import FIFOCache
+
 from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, clean
 
 CLOSING_ACTIONS: Final = frozenset({"refuseDecision", "withdrawDecision", "voidDecision"})
@@ -41,13 +43,13 @@ class ChangeRequestIndex:
     """Tracks the change requests that audit records have described."""
 
     def __init__(self) -> None:
-        self._descriptions: dict[str, dict[str, str]] = {}  # rq-N -> tenant -> description
+        self._descriptions: FIFOCache[str, dict[str, str]] = FIFOCache(
+            _KNOWN_MAX
+        )  # rq-N -> tenant -> description
 
     def add(self, record: AuditRecord) -> None:
         """Track the change request that is the record's target."""
         self._descriptions.setdefault(record.target, {})[record.tenant] = record.about
-        if len(self._descriptions) > _KNOWN_MAX:
-            del self._descriptions[next(iter(self._descriptions))]
 
     def remove(self, record: AuditRecord) -> None:
         """Stop tracking a change request that was closed."""

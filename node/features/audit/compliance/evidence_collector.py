@@ -40,7 +40,6 @@ from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.removals import TENANT_REMOVALS
-from node.schema.feature_levels import COMPLIANCE_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -248,7 +247,7 @@ class EvidenceCollector:
         return msgspec.json.decode(zlib.decompress(row.look), type=StateEvidence) if row is not None else None
 
     async def _store_evidence(self, state_evidence: StateEvidence) -> None:
-        if not self._extent.is_over or self._leader.state.level < COMPLIANCE_LEVEL:
+        if not self._extent.is_over:
             return
         packed = await asyncio.to_thread(zlib.compress, msgspec.json.encode(state_evidence))
         caller = current_caller()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
+from cachetools import FIFOCache
 from msgspec import Struct
 
 from node.api.responses.render import time_text
@@ -48,7 +49,7 @@ class InterventionLog:
     def __init__(self) -> None:
         self.count = 0
         self._listed: list[Intervention] = []
-        self._approvers: dict[tuple[str, str], list[str]] = {}
+        self._approvers: FIFOCache[tuple[str, str], list[str]] = FIFOCache(_APPROVED_REQUESTS_MAX)
 
     def note_approval(self, record: AuditRecord) -> None:
         """Remember the approver in an `agree` record, also for an emergency change that is already listed."""
@@ -78,8 +79,6 @@ class InterventionLog:
 
     def _approvers_of(self, tenant: str, request: str) -> list[str]:
         """Return the list that all interventions of a change request share, so that they see later approvals."""
-        if len(self._approvers) >= _APPROVED_REQUESTS_MAX:
-            del self._approvers[next(iter(self._approvers))]
         return self._approvers.setdefault((tenant, request), [])
 
 

@@ -15,7 +15,6 @@ from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import ThaiyyalError
 from node.features.audit.events.queries import ReportNodeSettings
 from node.features.audit.events.state import EXPIRED_TOKENS, ExpireApiToken
-from node.schema.feature_levels import AUDIT_LOG_LEVEL
 from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
@@ -42,8 +41,6 @@ class AuditEventRecorder(BackgroundService):
         node, backoff = self._node, Backoff(FIRST_POLL_S, POLL_S)
         while True:
             await asyncio.sleep(backoff.advance())
-            if node.level() < AUDIT_LOG_LEVEL:
-                continue
             try:
                 await self._report_settings()
                 if node.coordinator is not None and node.coordinator.is_leading:

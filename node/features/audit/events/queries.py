@@ -10,7 +10,6 @@ from node.cluster.rpc.queries import Mutation
 from node.coordinator.state.audit.audit_records import CLUSTER, INITIAL_SETTINGS, TEXT_CHARS_MAX
 from node.errors import RequestInvalid
 from node.features.audit.events import state
-from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -35,9 +34,8 @@ class ReportNodeSettings(Mutation[None], frozen=True, tag=250):
         await leader.commands.read_barrier()
         node = Caller(f"node:{self.node}", CLUSTER, "", "node")
         before = state.recorded_settings(leader.state, self.node)
-        is_initial = not before and leader.state.level >= LEVEL_0_23
         for changed in batch_setting_changes(before, self.settings):
-            command = state.RecordNodeSettings(self.node, changed, is_initial)
+            command = state.RecordNodeSettings(self.node, changed, is_initial=not before)
             await leader.commands.propose(command, size=len(repr(changed)), caller=node)
 
 

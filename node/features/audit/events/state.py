@@ -55,7 +55,7 @@ class RecordNodeSettings(Command, frozen=True, tag=250):
     node: str
     changed: dict[str, str]
     is_initial: bool = False
-    """Whether these are the first settings that the node reports. It is set from feature level 20 on."""
+    """Whether these are the first settings that the node reports. Release 0.22.0 stored False."""
 
     def apply(self, context: ApplyContext) -> None:
         rows, members = NODE_SETTINGS.of(context.state), context.state.membership.members

@@ -28,7 +28,6 @@ from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import LeaderCaller
-from node.errors import Conflict
 from node.features.audit.log.partitions import (
     ChainPartition,
     chain_leader,
@@ -49,7 +48,6 @@ from node.features.audit.log.queries import (
     stream_export,
 )
 from node.features.audit.log.status import AuditStatus
-from node.schema.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Doc, JsonName, OmitIfEmpty, Ref, schema_name
 
 TAG: Final = "audit log"
@@ -167,7 +165,6 @@ async def get_status(call: Call, *, partition: ChainPartition = "") -> AuditStat
     The status of the disk, archive and timestamp authority is included only if the caller may see the records of all
     tenants.
     """
-    _check_feature_level(call)
     tenant = _visible_tenant(call, None)
     status = await (await chain_leader(call, partition, tenant))(GetAuditStatus(tenant is None))
     if other_partitions(call, partition, tenant):
@@ -195,7 +192,6 @@ async def prove(
 
     The proof reveals no other record. Use `thaiyyal-node audit verify` to verify it offline.
     """
-    _check_feature_level(call)
     number = call.parameters["number"]
     if not (number.isascii() and number.isdigit() and len(number) < 19):
         raise ApiError("not_found", f"there is no record {number[:100]!r}: records are numbered from 1")
@@ -253,14 +249,6 @@ async def _prepend(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[
     yield first
     async for chunk in chunks:
         yield chunk
-
-
-def _check_feature_level(call: Call) -> None:
-    """Raise `Conflict` if the leader may be too old to understand the query."""
-    if UNANNOUNCED_LEVEL < call.node.level() < AUDIT_LOG_LEVEL:
-        raise Conflict(
-            f"this operation requires cluster feature level {AUDIT_LOG_LEVEL}: upgrade all nodes first"
-        )
 
 
 def _visible_tenant(call: Call, requested: str | None) -> str | None:

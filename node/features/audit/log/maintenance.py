@@ -45,7 +45,6 @@ from node.features.audit.log.timestamps.timestamper import SegmentTimestamper
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_copy import SegmentSource
 from node.features.audit.storage.segments import AuditSegment
-from node.schema.feature_levels import AUDIT_LOG_LEVEL
 from node.supervision.supervisor import report_fault
 from node.system.beat import until_beat
 
@@ -196,8 +195,6 @@ class AuditMaintenance:
             while True:
                 await until_beat(unless=self._wake)
                 self._wake.clear()
-                if coordinator.state.level < AUDIT_LOG_LEVEL:
-                    continue
                 now = coordinator.clock.monotonic()
                 for name, job in self.jobs.items():
                     if job.is_running or now < job.next_at:

@@ -9,7 +9,6 @@ from msgspec import Struct
 from node.features.audit.log.maintenance import AuditMaintenance
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segments import AuditSegment
-from node.schema.feature_levels import AUDIT_LOG_LEVEL
 from node.schema.json_fields import Count, Doc, OmitIfEmpty
 
 _DAY_MS = 86_400_000
@@ -133,8 +132,6 @@ def collect_audit_metrics(maintenance: AuditMaintenance) -> dict[str, Any]:
 
 
 def _problem(maintenance: AuditMaintenance, *jobs: str) -> str | None:
-    if maintenance.coordinator.state.level < AUDIT_LOG_LEVEL:
-        return f"segments require cluster feature level {AUDIT_LOG_LEVEL}: upgrade all nodes first"
     return "; ".join(filter(None, (maintenance.jobs[name].problem for name in jobs))) or None
 
 

@@ -6,6 +6,8 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
+from cachetools import FIFOCache
+
 from node.errors import ThaiyyalError, Unavailable
 from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.index import SegmentDamaged
@@ -33,7 +35,7 @@ class FinalizedSegments:
         self.files = files
         self.other_sources: Callable[[AuditSegment], Sequence[SegmentSource]] = lambda segment: ()
         """Returns the other sources that may have a segment, nearest first."""
-        self._open: dict[str, SegmentCopy] = {}
+        self._open: FIFOCache[str, SegmentCopy] = FIFOCache(_OPEN_MAX)
         self._logged_errors: dict[str, str] = {}
 
     async def use[T](
@@ -83,8 +85,6 @@ class FinalizedSegments:
     async def _run_and_cache[T](self, copy: SegmentCopy, work: Callable[[SegmentCopy], Awaitable[T]]) -> T:
         result = await work(copy)
         self._open[copy.segment.name] = copy
-        if len(self._open) > _OPEN_MAX:
-            del self._open[next(iter(self._open))]
         return result
 
     def _log_error(self, source: SegmentSource, error: str) -> None:

@@ -30,7 +30,7 @@ from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.state.audit.audit_records import CLUSTER
-from node.errors import Conflict, NotFound
+from node.errors import NotFound
 from node.features.audit.streams.destinations import parse_destination
 from node.features.audit.streams.partitions import merge_streams
 from node.features.audit.streams.queries import (
@@ -44,7 +44,6 @@ from node.features.audit.streams.queries import (
 from node.features.audit.streams.source import backlog_per_s_max
 from node.features.audit.streams.state import AuditStreamSpec, StreamFormat, StreamKey, unknown_stream_message
 from node.features.audit.streams.views import StreamView
-from node.schema.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.schema.json_fields import Doc
 
 TAG: Final = "audit log"
@@ -103,8 +102,6 @@ async def list_streams(call: Call, *, of: _Of = None) -> AuditStreams:
     An admin of all tenants sees all streams.
     """
     owner = _owner(call, of)
-    if _is_level_too_low(call):
-        return AuditStreams([])
     directory = call.node.partitions.directory
     if owner == CLUSTER and directory.partitions:
         found, problems = await query_partitions(call, ListPartitionStreams())
@@ -198,11 +195,6 @@ def _is_operator(call: Call) -> bool:
     return permits(call.caller, Permission.CLUSTER_ADMIN)
 
 
-def _is_level_too_low(call: Call) -> bool:
-    """Return whether the leader may be too old for stream requests. Level 1 means that the level is not known yet."""
-    return UNANNOUNCED_LEVEL < call.node.level() < AUDIT_LOG_LEVEL
-
-
 def _owner(call: Call, of: str | None) -> str:
     if of is not None and not _NAME.fullmatch(of):
         raise invalid_query("of", "must be a tenant name")
@@ -217,11 +209,6 @@ def _key(call: Call, of: str | None) -> StreamKey:
     if not _NAME.fullmatch(call.parameters["name"]):
         raise invalid_value(
             "name", "must have 1 to 64 letters, digits, `.`, `-` and `_`, and start with a letter or a digit"
-        )
-    if _is_level_too_low(call):
-        raise Conflict(
-            f"audit streams require cluster feature level {AUDIT_LOG_LEVEL}: upgrade all nodes first "
-            "(`thaiyyal-node cluster members` shows their versions)"
         )
     return _owner(call, of), call.parameters["name"]
 

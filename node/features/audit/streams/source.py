@@ -6,6 +6,8 @@ import asyncio
 from typing import Final
 from weakref import WeakValueDictionary
 
+from cachetools import FIFOCache
+
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.store.audit import ChainPosition
 from node.features.audit.storage.reader import AuditLog, AuditRecordRange
@@ -21,7 +23,7 @@ class AuditStreamSource:
 
     def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
-        self._shared: dict[int, AuditRecordRange] = {}
+        self._shared: FIFOCache[int, AuditRecordRange] = FIFOCache(_SHARED_MAX)
         self._reading: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
         self._backlog_due = 0.0
 
@@ -51,8 +53,6 @@ class AuditStreamSource:
             read = self._shared.get(after) or await self.read(after, self.head_number)
             if read.texts:
                 self._shared[after] = read
-                if len(self._shared) > _SHARED_MAX:
-                    del self._shared[next(iter(self._shared))]
             return read
 
     async def read_backlog(self, after: int, up_to: int) -> AuditRecordRange:

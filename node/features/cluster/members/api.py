@@ -34,7 +34,7 @@ from node.features.cluster.members.responses import (
 from node.schema.json_fields import Doc
 
 TAG: Final = "cluster"
-TAG_ABOUT: Final = "Manage cluster members, voters, join tokens, drains and backups."
+TAG_ABOUT: Final = "Manage cluster members, voters, join tokens, drains, partitions and backups."
 
 log = logging.getLogger(__name__)
 

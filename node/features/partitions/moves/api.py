@@ -29,7 +29,6 @@ from node.features.partitions.moves.queries import (
     TenantRecord,
 )
 from node.features.partitions.moves.state import Departure
-from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Count, Doc, Envelope, NullIfEmpty, Timestamp, from_fields, schema_name
 from node.schema.pages import Page
 
@@ -96,8 +95,6 @@ TenantPage = Annotated[Page[TenantView], Envelope("TenantPage", "tenants")]
 @Route("GET /v1/tenants", "listTenants", Permission.CLUSTER, problems=(400, 409, 503))
 async def list_tenants(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> TenantPage:
     """List the tenants that live outside the partition `default` or are moving, sorted by name."""
-    if call.node.level() < LEVEL_0_23:
-        return Page([], None)
     page = await call.call_leader(ListTenants(limit, cursor))
     return Page(await asyncio.gather(*(_view(call, each) for each in page.items)), page.cursor)
 

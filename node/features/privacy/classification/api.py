@@ -17,7 +17,7 @@ from node.api.router import Route
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.coordinator.state.tables import encode
-from node.errors import Conflict, Problem, TooLarge
+from node.errors import Problem, TooLarge
 from node.features.privacy.classification.queries import (
     ClassificationView,
     DeleteClassificationMutation,
@@ -30,12 +30,13 @@ from node.features.privacy.classification.views import DataFlowView
 from node.language.classification.propagation import validate_classification
 from node.language.definition import LoadError
 from node.language.messages import WorkflowClassification
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.schema.json_fields import from_fields, schema_name
 from node.values.classified_format import DataClasses
 
 TAG: Final = "data classification"
-TAG_ABOUT: Final = "Data classification: which values of a workflow are personal data, and where they flow"
+TAG_ABOUT: Final = (
+    "Data classification: which values of a workflow are personal data (PII), and where they flow"
+)
 
 marks_bytes_max: Final = 16 * 1024
 """The maximum size of one workflow's stored classification."""
@@ -116,7 +117,7 @@ async def put_classification(call: Call) -> StoredClassification:
             "subjects",
             "nothing is classified: specify `subjects`, `inputs` or `steps`, or delete the classification",
         )
-    await _class_key(call)
+    await call.node.vault.ready_class_key(call.caller.tenant)
     return _response(
         call, await call.call_leader(PutClassificationMutation(call.caller.tenant, workflow, marks))
     )
@@ -168,19 +169,9 @@ async def reencrypt_executions(call: Call) -> ReencryptionReport:
     Each request works for a few seconds.
     """
     workflow, fields = _workflow(call), await call.read(ResealBody)
-    key = await _class_key(call)
+    key = await call.node.vault.ready_class_key(call.caller.tenant)
     run = ReencryptionRun(call, workflow, key, is_dry=fields.dry_run, may_erase=fields.erase_expired)
     return await run.run(fields.cursor)
-
-
-async def _class_key(call: Call) -> bytes:
-    """Return the tenant's class key. Raises Conflict below feature level 8, where nodes cannot read its row."""
-    if call.node.level() < CLASSIFICATION_LEVEL:
-        raise Conflict(
-            f"data classification requires cluster feature level {CLASSIFICATION_LEVEL}: first upgrade the "
-            "nodes that `status` lists"
-        )
-    return await call.node.vault.ready_class_key(call.caller.tenant)
 
 
 def _workflow(call: Call) -> str:

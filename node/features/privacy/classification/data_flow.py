@@ -27,7 +27,6 @@ from node.language.messages import WorkflowClassification
 from node.language.packages.pins import pins_in
 from node.language.plan import Plan, StepPlan
 from node.language.v2.child_workflows import static_child_target
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import DataClasses, merge_classes
 
 if TYPE_CHECKING:
@@ -36,7 +35,7 @@ if TYPE_CHECKING:
 analyzed_workflows_max: Final = 100
 """The maximum number of sub-workflows that one query analyzes. Each set of input classes counts separately."""
 LEGACY_VERSION_WARNING: Final = (
-    f"this version was registered below cluster feature level {CLASSIFICATION_LEVEL}, so its `class` and "
+    "this version was registered before the cluster had data classification, so its `class` and "
     "`subject` have no effect: register it again"
 )
 

@@ -117,9 +117,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
     items: list[LoopItemKeyRow]
     payloads: list[bytes]  # the payloads of the previous record
     cached: list[str]  # cache keys under which it stored values
-    definition: tuple[bytes, bytes] | None = (
-        None  # feature level 11: payload and control plan, if its package was removed
-    )
+    definition: tuple[bytes, bytes] | None = None  # payload and control plan, if its package was removed
 
     def apply(self, context: ApplyContext) -> None:
         state, x = context.state, decode_execution(self.record)

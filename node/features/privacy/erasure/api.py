@@ -264,7 +264,7 @@ class ErasureBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     resource=CHECKED_ON_LOOKUP,
 )
 async def erase_subject(call: Call) -> AnyReply:
-    """Permanently erase all classified data of a person. The erasure continues in the background."""
+    """Permanently erase all classified data of a data subject. The erasure continues in the background."""
     await authorize_assuming_approval(call)
     call.query()
     fields, tenant = await call.read(ErasureBody), call.caller.tenant

@@ -18,8 +18,6 @@ from node.api.call import Call
 from node.api.responses.problems import invalid_value
 from node.authorization.caller import DRY_RUN
 from node.authorization.evaluator import TENANT
-from node.errors import Conflict
-from node.schema.feature_levels import DATA_SUBJECTS_LEVEL
 from node.values.class_keys import hash_subjects
 from node.values.data_subjects import SubjectInvalid, normalize_subject
 
@@ -64,10 +62,6 @@ async def hash_request_subject(call: Call, subject: str, **stored_texts: str) ->
                 )
     except SubjectInvalid as error:
         raise invalid_value("subject", str(error)) from None
-    if call.node.level() < DATA_SUBJECTS_LEVEL:
-        raise Conflict(
-            f"this operation requires cluster feature level {DATA_SUBJECTS_LEVEL}: upgrade all nodes first"
-        )
     return hash_subjects(await call.node.vault.ready_class_key(call.caller.tenant), [subject])
 
 

@@ -1,4 +1,4 @@
-"""Tenants' data classes, and the classifications stored outside workflow definitions. From feature level 8 on.
+"""Tenants' data classes, and the classifications stored outside workflow definitions.
 
 The commands that change them are in the other components. They apply when an execution starts or is read.
 """

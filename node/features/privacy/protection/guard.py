@@ -9,14 +9,12 @@ from msgspec.structs import replace
 from node.authorization.tenants import key_of, own_tenant
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
-from node.coordinator.feature_requirements import FeatureRequirement
 from node.coordinator.leader.security.value_guard import (
     SignalEncryption,
     SignalEncryptor,
     ValueGuard,
     invalid_declarations,
 )
-from node.coordinator.leader.versions.definition_checks import check_requirement
 from node.coordinator.state.executions.execution import Attempt, Execution
 from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
@@ -37,7 +35,6 @@ from node.features.privacy.protection.workflow_classification import (
 )
 from node.language.classification.declarations import workflow_classes_max
 from node.language.messages import ControlPlan, WorkflowClassification
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import attached_key_row, mask_classified_text, may_contain_classified
 from node.values.classified_inputs import classes_in, merge_classifications
 from node.worker.messages import TaskKeys
@@ -51,19 +48,12 @@ class ClassificationGuard(ValueGuard):
     ) -> None:
         """Validate the definition's classification tags, unless it is a version that predates classification.
 
-        Raises RequestInvalid for invalid tags, and Conflict or Unavailable if the cluster is too old for `subject`.
+        Raises RequestInvalid for invalid tags.
         """
-        written = compiled.written
-        if not (written.problems or written.subjects or written.item_subjects):
-            return
-        if state.level >= CLASSIFICATION_LEVEL and not written.problems:
-            return
-        if predates_classification(state, tenant, workflow_id, compiled.plan):
-            return
-        if state.level >= CLASSIFICATION_LEVEL:
+        if compiled.written.problems and not predates_classification(
+            state, tenant, workflow_id, compiled.plan
+        ):
             raise invalid_declarations(compiled)
-        if written.subjects or written.item_subjects:
-            check_requirement(state, FeatureRequirement(CLASSIFICATION_LEVEL, "subject", "it has `subject`"))
 
     def check_classes_exist(self, state: State, tenant: str, classes: Mapping[str, str]) -> None:
         check_classes_exist(state, tenant, classes)
@@ -72,9 +62,7 @@ class ClassificationGuard(ValueGuard):
         self, state: State, keys: SignalEncryption | None, workflow_id: str, compiled: CompiledDefinition
     ) -> None:
         tenant = own_tenant()
-        self.check_definition(
-            state, tenant, workflow_id if state.level < CLASSIFICATION_LEVEL else "", compiled
-        )
+        self.check_definition(state, tenant, "", compiled)
         if (classification := classification_of(state, tenant, "", compiled.control)) is not None:
             await check_classification(state, keys, tenant, classification)
             _check_class_count(state, workflow_id, compiled.plan, classification)

@@ -18,6 +18,7 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.execution import Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.state import State
 from node.features.privacy.protection.inherited_classes import retain_classes
 from node.features.privacy.protection.key_rows import execution_of, key_rows_of, why_keys_unusable
@@ -33,7 +34,6 @@ from node.language.messages import (
     SegmentResult,
     WorkflowClassification,
 )
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.class_keys import SEED_BYTES, derive_key_part
 from node.values.classified_format import (
     ITEM_BYTES,
@@ -68,7 +68,7 @@ class KeyRowLifecycle(ValueProtection):
     """Stores the keys of executions in key rows."""
 
     def marks_to_store(self, state: State, plan: ControlPlan) -> WorkflowClassification | None:
-        return plan.marks if state.level >= CLASSIFICATION_LEVEL else None
+        return None if level_1.applies(state) else plan.marks
 
     def versions_dropping(self, state: State, key: str, numbers: Collection[int]) -> None:
         retain_classes(state, key, numbers)
@@ -202,7 +202,7 @@ class KeyRowLifecycle(ValueProtection):
 
     def cache_hit(self, state: State, x: Execution, scope: Scope, value: bytes, hit: bytes) -> bytes | None:
         """Treat a classified value as a miss, unless the step may use its keys."""
-        lock = key_scope_of(value) if state.level >= CLASSIFICATION_LEVEL else None
+        lock = None if level_1.applies(state) else key_scope_of(value)
         if lock is None:
             return hit
         return attach_key_row(lock.row, hit) if may_use_cached(state, x, scope, lock.row) else None

@@ -1,4 +1,4 @@
-"""Legal holds, which protect data from erasure, retention and purging. From feature level 8 on.
+"""Legal holds, which protect data from erasure, retention and purging.
 
 The commands that change holds are in node/features/privacy/erasure. All code that deletes data checks here first.
 

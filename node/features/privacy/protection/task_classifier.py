@@ -38,7 +38,6 @@ from node.language.v2.expressions.grammar import fields_read_in
 from node.language.v2.step_types import MESSAGE_TYPES
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.language.v2.steps.tags import SET_TAGS, classified_tags_message
-from node.schema.feature_levels import PARTIAL_MASKS_LEVEL
 from node.values.class_keys import ClassKeys, DataErased, hash_subjects, item_row_id, new_seed
 from node.values.classified_format import (
     INDEX,
@@ -158,8 +157,7 @@ class TaskClassifier(TaskTransform):
         for step in steps:
             self._propagate(step, _merge_labels([resumed, self._deferred]) if step == steps[0] else _NONE)
         self._task_label = _merge_labels(self._seen.values())
-        # Older nodes would skip the readable parts of such texts when they encrypt an existing execution.
-        if self._task_label.classes and task.level >= PARTIAL_MASKS_LEVEL:
+        if self._task_label.classes:
             self._encrypted = task
             self.has_messages = any(self._plan.steps[step].type in MESSAGE_TYPES for step in steps)
         return replace(task, inputs=inputs, state=state, context=context, item=item, resume=resume)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.authorization.tenants import key_of
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.state import State
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inherited_classes import (
@@ -10,7 +11,6 @@ from node.features.privacy.protection.inherited_classes import (
     inherited_classification,
 )
 from node.language.messages import ControlPlan, WorkflowClassification
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_inputs import merge_classifications
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -51,17 +51,13 @@ def declared_classification(
     """Return the effective part of the classification in the plan with this hash. The rest are treated as
     editor keys.
     """
-    if (
-        written is None
-        or state.level < CLASSIFICATION_LEVEL
-        or predates_classification(state, tenant, workflow_id, plan)
-    ):
+    if written is None or level_1.applies(state) or predates_classification(state, tenant, workflow_id, plan):
         return None
     return effective_classification(state, tenant, written)
 
 
 def predates_classification(state: State, tenant: str, workflow_id: str, plan: bytes) -> bool:
-    """Return whether a plan with `class` or `subject` keys was last registered below feature level 8."""
+    """Return whether a plan with `class` or `subject` keys was last registered at feature level 1."""
     workflow = state.workflows.get(key_of(tenant, workflow_id))
     for version in reversed(workflow.versions) if workflow is not None else ():
         if version.plan == plan:

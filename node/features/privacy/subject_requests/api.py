@@ -27,7 +27,7 @@ from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import LeaderCaller
-from node.errors import Conflict, OutsideRegion, Overloaded, ThaiyyalError
+from node.errors import OutsideRegion, Overloaded, ThaiyyalError
 from node.features.privacy.protection.state import ClassifiedDataRead
 from node.features.privacy.subject_requests import unclassified
 from node.features.privacy.subject_requests.archive import ExportArchive
@@ -57,7 +57,6 @@ from node.features.privacy.subject_requests.responses import (
     PersonReads,
     PersonSearched,
 )
-from node.schema.feature_levels import DATA_SUBJECTS_LEVEL
 from node.schema.json_fields import from_fields
 from node.values.data_subjects import SubjectInvalid
 from thaiyyal.api.privacy.subject_requests import EXPORT_STOPPED_MARKER
@@ -137,7 +136,7 @@ def _lookup_route(path: str, name: str) -> Route:
 
 @_lookup_route("find", "findPerson")
 async def find(call: Call, body: FindPersonBody) -> PersonFound:
-    """List the executions and key-value entries that have classified data about a person, oldest first.
+    """List the executions and key-value entries that have classified data about a data subject, oldest first.
 
     The first page includes the totals. An execution whose sub-workflows span several pages may appear on each of them.
     """
@@ -160,7 +159,7 @@ def _next_cursor(page: DataLocationPage) -> str | None:
 
 @_lookup_route("reads", "listPersonReads")
 async def reads(call: Call, body: PersonReadsBody) -> PersonReads:
-    """List who has read a person's data. A page can be empty, so continue while there is a cursor."""
+    """List who has read a data subject's data. A page can be empty, so continue while there is a cursor."""
     reader = await _create_reader(call)
     page = await reader.page(reader.digest(body.subject), bytes.fromhex(body.cursor or ""), _READ_ROWS)
     locations = [each for each in page.items if not each.is_hidden]
@@ -179,7 +178,7 @@ async def reads(call: Call, body: PersonReadsBody) -> PersonReads:
 
 @_lookup_route("search", "searchPerson")
 async def search(call: Call, body: SearchPersonBody) -> PersonSearched:
-    """Search unclassified values for a person. Each page covers a part of them, so continue while there is
+    """Search unclassified values for a data subject. Each page covers a part of them, so continue while there is
     a cursor.
     """
     try:
@@ -222,7 +221,7 @@ async def _body_for_approval(call: Call, body: bytes) -> bytes:
     is_audited=True,
 )
 async def export(call: Call, body: ExportPersonBody) -> AnyReply:
-    """Export a person's data as a ZIP file with index.html, data.json, schema.json, files and large values.
+    """Export a data subject's data as a ZIP file with index.html, data.json, schema.json, files and large values.
 
     If the export fails midway, the download is aborted and the ZIP has no central directory.
     """
@@ -315,10 +314,6 @@ async def _stream(
 
 async def _create_reader(call: Call) -> SubjectDataReader:
     call.query()
-    if call.node.level() < DATA_SUBJECTS_LEVEL:
-        raise Conflict(
-            f"this operation requires cluster feature level {DATA_SUBJECTS_LEVEL}: upgrade all nodes first"
-        )
     return await SubjectDataReader.of(call.node, call.caller.tenant)
 
 

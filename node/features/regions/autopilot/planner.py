@@ -18,7 +18,6 @@ from node.features.regions.autopilot.voter_placement import SPREAD_VOTERS
 from node.features.regions.rows import RegionTables
 from node.features.regions.state import SetHome
 from node.identity.sites import site_of
-from node.schema.feature_levels import REGIONS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -137,7 +136,7 @@ class RegionPlanner:
     async def update_home(self, now: ClusterObservation, memory: AutopilotMemory) -> None:
         """Record which region is home, if that has changed."""
         rows = RegionTables(self._coordinator.state)
-        if rows.drill is not None or self._coordinator.state.level < REGIONS_LEVEL:
+        if rows.drill is not None:
             self._work.skip_hour()
             return
         region = self._choose_home(now, memory)

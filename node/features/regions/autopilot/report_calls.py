@@ -27,7 +27,7 @@ def serve_report(calls: UnaryRpc, policy: RegionVoterPolicy, control: Callable[[
 
 
 async def fetch_report(leader: LeaderClient, patience_s: float) -> ResilienceReport | None:
-    """Return the report, or None if there is no leader or the leader runs an older release."""
+    """Return the report, or None if there is no leader."""
     try:
         response = await leader.call(
             METHOD, msgspec.msgpack.encode({}), patience_s=patience_s, repeatable=True

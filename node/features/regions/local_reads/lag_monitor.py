@@ -220,7 +220,7 @@ class ReplicaLagMonitor:
                 if call.wants_running:
                     self.running = None if pace.running is None else frozenset(pace.running)
                     self._running_reported_at = self._loop.time()
-        except ThaiyyalError:  # includes a leader that runs an older release
+        except ThaiyyalError:
             self._is_behind |= self._topology.is_in_touch() and not self._is_checked
             return
         self.ends = pace.ends

@@ -19,6 +19,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from math import inf
 from typing import Final
 
+from cachetools import FIFOCache
+
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.read_context import current_regional_request, unconfirmed_not_found
 from node.cluster.rpc import wire as engine_wire
@@ -27,7 +29,6 @@ from node.coordinator.engine import ExecutionEvent, ReplicaFreshness
 from node.errors import Forbidden, NotFound, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.regions.local_reads import wire
 from node.features.regions.local_reads.topology import RegionTopology
-from node.schema.feature_levels import REGIONS_LEVEL
 
 changes_tracked_max: Final = 10_000
 """The maximum number of resources for which a node remembers the log index of its last change."""
@@ -50,18 +51,16 @@ class LocalReadRouter(ReadRouter):
         calls: engine_wire.EngineRpc,
         watch: LeaderWatch,
         applied_here: Callable[[], int] | None,
-        level: Callable[[], int],
     ) -> None:
         """Create the router. `applied_here` is None on a node without a replica."""
         self._topology = topology
         self._calls = calls
         self._watch = watch
         self._applied_here = applied_here
-        self._level = level
         self._loop = asyncio.get_running_loop()
         self._floor = 0
         self._invalidations = self._settled = 0  # the floor is known when these are equal
-        self._changed: dict[str, int] = {}
+        self._changed: FIFOCache[str, int] = FIFOCache(changes_tracked_max)
         self._penalized_until: dict[str, float] = {}
         self._ranked: tuple[float, list[str]] = (-inf, [])
         self._outdated: set[str] = set()  # replicas of the last ranking whose access data is too old
@@ -72,9 +71,6 @@ class LocalReadRouter(ReadRouter):
 
     async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
         """Call the leader's engine like `EngineRpc.call`, and raise the floor to the index of its response."""
-        if self._level() < REGIONS_LEVEL:
-            self.invalidate_floor()
-            return await self._calls.call(peer, method, payload, timeout_s=timeout_s)
         invalidations, request = (
             self._invalidations,
             engine_wire.encode(engine_wire.IndexedCall(method, payload)),
@@ -92,12 +88,8 @@ class LocalReadRouter(ReadRouter):
         self._invalidations += 1
 
     def changed(self, resource_id: str) -> None:
-        if not resource_id:
-            return
-        self._changed.pop(resource_id, None)
-        self._changed[resource_id] = self._floor
-        if len(self._changed) > changes_tracked_max:
-            del self._changed[next(iter(self._changed))]
+        if resource_id:
+            self._changed[resource_id] = self._floor
 
     # ---- reading ----------------------------------------------------------------------------------------------
 

@@ -29,7 +29,6 @@ from node.features.regions.queries import region_operations
 from node.features.regions.rows import RegionTables
 from node.features.regions.scheduling.placer import region_placer
 from node.identity.sites import site_of
-from node.schema.feature_levels import REGIONS_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -56,11 +55,6 @@ class RegionCollector:
 
     async def collect(self, admin: ClusterAdmin) -> tuple[RegionsOverview, RegionObservations]:
         """Return the overview and its data within `LEADER_TIMEOUT_S`, with or without a leader."""
-        leader_id = self._node.watch.leader_id
-        if leader_id not in (None, self.node_id) and self._node.level() < REGIONS_LEVEL:
-            # The leader may run a release without regions, and calling it would use up the whole timeout.
-            known = RegionObservations(leader_id, self._own_round_trips())
-            return build_overview(await self._nodes(admin), known, None, here=self.region), known
         nodes, observed, outlook = await asyncio.gather(
             self._nodes(admin), self._from_leader(), fetch_report(self._leader_client, LEADER_TIMEOUT_S)
         )

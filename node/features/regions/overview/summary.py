@@ -79,7 +79,7 @@ def build_overview(
 ) -> RegionsOverview:
     """Return the overview, with the regions that have the most voters first.
 
-    `outlook` comes from the autopilot, and is None if the leader runs an older release. `here` is the local node's
+    `outlook` comes from the autopilot, and is None if the leader did not respond. `here` is the local node's
     region.
     """
     observed = observed if outlook is None else replace(observed, home=outlook.home)

@@ -13,11 +13,10 @@ from typing import Final
 
 from node.coordinator.state.cluster.members import MembershipTables
 from node.identity.sites import site_of
-from node.schema.feature_levels import REGIONS_LEVEL
 
 LEASE_EXTENSION_S: Final = 2.5
-"""The extra lease time. Feature level 19 fixes it: if one leader waits less than another grants, a write
-can run twice.
+"""The extra lease time. Changing it requires a new feature level: if one leader waits less than another grants, a
+write can run twice.
 """
 REMOVAL_GRACE_S: Final = 600.0
 """How long the longer wait still applies after a member is removed, which may have been the last one of a region.
@@ -26,14 +25,12 @@ This is much longer than a lease, because it is measured in cluster time.
 """
 
 
-def lease_extensions(membership: MembershipTables, level: int, now: float) -> tuple[frozenset[str], float]:
+def lease_extensions(membership: MembershipTables, now: float) -> tuple[frozenset[str], float]:
     """Return the members whose lease is extended, and how much longer a leader waits for any member.
 
     `now` is cluster time. Only named regions count, and only their members get the extension, because a member keeps
     its region's name until it is removed.
     """
-    if level < REGIONS_LEVEL:
-        return frozenset(), 0.0
     placed = {
         id: region for id, member in membership.members.items() if (region := site_of(member.labels).region)
     }

@@ -23,7 +23,6 @@ from node.features.regions.scheduling.region_latency import total_region_wait_us
 from node.features.regions.scheduling.selection import MultiRegionContext, region_of
 from node.language.messages import SegmentResult
 from node.language.policies.regions import REGION
-from node.schema.feature_levels import REGIONS_LEVEL
 
 NO_DRILL_LABEL: Final = (PLACER_LABEL, "a node that no drill keeps from writes")
 """A pseudo-label that every write has during a drill. It excludes the nodes on which the drill blocks writes."""
@@ -138,7 +137,7 @@ class RegionPlacer(TaskPlacer):
         return self._regions.no_writes_in_flight
 
     def lease_extensions(self, now: float) -> tuple[frozenset[str], float]:
-        return lease_extensions(self._replica.state.membership, self._replica.state.level, now)
+        return lease_extensions(self._replica.state.membership, now)
 
     def members_without_writes(self) -> list[str]:
         """Return the members of a region that is silent for a drill.
@@ -252,7 +251,7 @@ class RegionPlacer(TaskPlacer):
         if not self.latencies.is_spread:
             return result
         noted_s = self._waited_s.pop((ready.execution.id, ready.attempt.segment, ready.scope.path), 0.0)
-        if result.usage is None or self._replica.state.level < REGIONS_LEVEL:
+        if result.usage is None:
             return result
         way_s = self.latencies.way_s() + (self.latencies.to_region(region_of(worker)) or 0.0)
         waited = round((min(way_s, max(idle_s, 0.0)) + noted_s) * 1e6)

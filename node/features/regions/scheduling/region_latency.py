@@ -1,4 +1,4 @@
-"""Computes how long an execution has waited for other regions. It changes no state. From feature level 19 on.
+"""Computes how long an execution has waited for other regions. It changes no state.
 
 The leader adds each attempt's wait to its report (node/features/regions/scheduling/placer.py), as a meter
 with a name that no step can use. This adds no bytes within one region, and journals, recordings and replicas need no
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from cachetools import LRUCache
 from msgspec.structs import replace
 
 from node.coordinator.state.cost.usage import decode_usage
@@ -101,8 +102,8 @@ class _JournalCursor(NamedTuple):
     path: _CriticalPath | None  # None: no wait so far
 
 
-_cursors: Final[dict[str, _JournalCursor]] = {}
-"""An LRU cache of cursors by execution id, with the most recently used last."""
+_cursors: Final[LRUCache[str, _JournalCursor]] = LRUCache(_CURSORS_MAX)
+"""The cursors by execution id."""
 
 
 def _incremental_wait_us(x: Execution, plan: ControlPlan) -> int | None:
@@ -119,6 +120,4 @@ def _incremental_wait_us(x: Execution, plan: ControlPlan) -> int | None:
         new, path = journal, _CriticalPath()
     waited = None if path is None else path.advance(new, x, plan)
     _cursors[x.id] = _JournalCursor(len(journal), end_at(len(journal)), path)
-    if len(_cursors) > _CURSORS_MAX:
-        del _cursors[next(iter(_cursors))]
     return waited

@@ -17,7 +17,6 @@ from node.features.analytics.slos.queries import PutSloMutation
 from node.features.analytics.slos.state import SLOS, SloTerms
 from node.features.cost.budgets.queries import PutBudgetMutation
 from node.features.cost.budgets.table import BUDGETS, BudgetTerms
-from node.schema.feature_levels import LEVEL_0_23
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
 from tests.waiting import eventually
@@ -145,7 +144,7 @@ async def test_a_denied_retry_does_not_lose_a_child_with_effects(node: Approvals
 
 
 async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(tmp_path: Path) -> None:
-    async with approvals_node(tmp_path, level=LEVEL_0_23 - 1) as node:
+    async with approvals_node(tmp_path) as node:
         await register(node, "payout", PLAIN)
         await register(node, "order", calling("payout"))
         await put(
@@ -157,8 +156,6 @@ async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(tmp_path: Pat
         assert (await run(node, "fay operators finance"))[1] == "completed"
         assert (await run(node, "olga operators finance"))[1] == "forbidden"
         assert not PRINCIPALS.of(node.v2.engine.state)
-        too_new = {"text": f'{EXCEPT} {{ context.parent == "order" }};'}
-        assert (await request_as(node, "ada admins", "PUT", "/v1/access/rules", too_new))[0] == 409
 
 
 async def test_an_alert_is_denied_by_the_stored_groups_of_its_owner(node: ApprovalsNode) -> None:

@@ -10,8 +10,9 @@ from urllib.parse import urlencode
 import pytest
 
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
-from node.errors import Conflict
+from node.errors import Conflict, Unavailable
 from node.features.access.policies.queries import PutPoliciesRequest
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
 from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
@@ -229,8 +230,15 @@ async def test_a_note_says_when_not_all_workflows_were_looked_up(node):
     ]
 
 
-async def test_step_policies_require_the_cluster_feature_level():
-    async with v2(level=6) as it:
-        with pytest.raises(Conflict, check=transcribed("bank", "7")):
-            await PutPoliciesRequest("default", BANK).execute(it.engine, False)
+@pytest.mark.parametrize(
+    "policy",
+    [
+        'forbid (principal == User::"eve", action == Action::"code:deploy", resource);',
+        'forbid (principal == User::"eve", action, resource) when { action == Action::"code:deploy" };',
+    ],
+)
+async def test_a_policy_that_names_code_deploy_requires_the_cluster_feature_level(policy):
+    async with v2(level=LEVEL_0_23) as it:
+        with pytest.raises((Conflict, Unavailable), match="code:deploy"):
+            await PutPoliciesRequest("default", policy).execute(it.engine, False)
         await PutPoliciesRequest("default", forbid_eve("workflows:read")).execute(it.engine, False)

@@ -15,7 +15,6 @@ from node.coordinator.state.refusal import Refusal
 from node.features.access.sessions import background, state
 from node.features.access.sessions.background import CACHE_S, SessionService
 from node.features.access.sessions.state import IDLE_S, LIFETIME_S, ConsoleSession, ConsoleSessions
-from node.schema.feature_levels import LEVEL_0_23
 from tests.support.nodes.embedded_node import EmbeddedNode, Endpoint, Tenant, embedded_node
 from tests.support.servers.oidc_issuer import Issuer, running_issuer
 from thaiyyal._transport.login_store import parse_login, save_login
@@ -136,14 +135,14 @@ def test_an_access_review_locks_out_a_user_whose_jwt_is_still_valid(
 
 
 async def test_a_worker_caches_lookups_briefly(monkeypatch: pytest.MonkeyPatch) -> None:
-    now, level = 0.0, LEVEL_0_23
+    now = 0.0
     responses: list[Any] = [ConsoleSession("ann", time.time(), time.time()), None, False, True]
     monkeypatch.setattr(background.clocks, "elapsed", lambda: now)
 
     async def ask(question: Any, *, stale: bool = False) -> Any:
         return responses.pop(0)
 
-    worker = SessionService(ask, lambda: level, lambda: False)
+    worker = SessionService(ask, lambda: False)
     assert [await worker.token_id_of("tns1-a") for _ in range(2)] == ["ann", "ann"]
     now += CACHE_S
     with pytest.raises(Unauthenticated):
@@ -151,8 +150,3 @@ async def test_a_worker_caches_lookups_briefly(monkeypatch: pytest.MonkeyPatch) 
     assert [await worker.is_revoked("a.b.c") for _ in range(2)] == [False, False]
     now += CACHE_S
     assert await worker.is_revoked("a.b.c")
-
-    level = LEVEL_0_23 - 1  # A leader of the previous release must not be asked.
-    assert not await worker.is_revoked("d.e.f")
-    with pytest.raises(Unauthenticated):
-        await worker.token_id_of("tns1-b")

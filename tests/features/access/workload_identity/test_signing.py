@@ -15,11 +15,10 @@ from node.cluster.leader_watch import LeaderWatch
 from node.cluster.partitions.directory import DEFAULT
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.workload_identity_settings import NameSettings
-from node.errors import Conflict, Forbidden, Overloaded, RequestInvalid
+from node.errors import Forbidden, Overloaded, RequestInvalid
 from node.features.access.workload_identity.background import WorkloadIdentityService
 from node.features.access.workload_identity.queries import (
     FETCH_KEYS,
-    PUBLISHED,
     SIGN,
     WorkloadCredential,
     WorkloadCredentialRequest,
@@ -27,11 +26,12 @@ from node.features.access.workload_identity.queries import (
 from node.features.access.workload_identity.state import get_issuer_state
 from node.identity.authority import make_key_and_csr, read_certificate
 from node.identity.sites import NO_SITE
+from node.schema.feature_levels import LEVEL_0_24
 from node.worker.broker.access_broker import AccessBroker, StepRefused
 from tests.support.rigs.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done
-from tests.unit.coordinator.rig import member_up, running, settle
+from tests.unit.coordinator.rig import running, settle
 
 PLAN = chain(2, level=2)
 RULES = """
@@ -42,9 +42,9 @@ permit (principal == Step::"inline/s0", action == Action::"secret", resource == 
 
 
 @asynccontextmanager
-async def leading(directory, level=7):
+async def leading(directory):
     """The node n1, whose worker w1 runs the first step of an execution."""
-    async with running(directory, {"plan": PLAN}, behave=lambda task: None, level=level) as rig:
+    async with running(directory, {"plan": PLAN}, behave=lambda task: None, level=LEVEL_0_24) as rig:
         links, watch, audit_events = Links(), LeaderWatch(), []
         watch.set("n1", 1)
         access_broker = AccessBroker(SimpleNamespace(rule_texts=lambda tenant: (RULES,)))
@@ -122,12 +122,3 @@ async def test_only_the_public_key_of_a_csr_is_used_and_only_voters_get_private_
         with pytest.raises(Forbidden, check=transcribed()):
             await leader.call(FETCH_KEYS, get_issuer_state(leader.rig.engine.state).now.id.encode(), by="n2")
         assert not any(b"PRIVATE" in entry for _, entries in leader.rig.log.entries for entry in entries)
-
-
-async def test_no_key_is_created_until_all_members_support_workload_identity(tmp_path):
-    async with leading(tmp_path, level=1) as leader:
-        member = {"address": "a:1", "api_address": "a:2", "role": "voter", "version": "0.8.0", "slots": 1}
-        await member_up(leader.rig.engine, id="old", level=6, **member)
-        with pytest.raises(Conflict, check=transcribed("old")):
-            await leader.call(PUBLISHED, b"")
-        assert not (tmp_path / "step-keys").exists()

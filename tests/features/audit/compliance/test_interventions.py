@@ -10,14 +10,11 @@ from typing import NamedTuple
 import aiohttp
 import pytest
 
-from node.coordinator.state.audit.audit_records import record_of
 from node.features.audit.compliance.evidence_collector import collect_evidence
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
 from node.features.audit.compliance.signed_files import render_report_files
-from node.features.audit.storage.reader import AuditLog
 from node.features.executions.explanations.why import explain_execution
 from node.features.graphql.background import GraphqlResolverService
-from node.schema.feature_levels import LEVEL_0_23
 from tests.support.rigs.approvals_rig import approvals_node, request_as, token
 from tests.support.rigs.classified_data import flow, step
 from tests.waiting import until
@@ -248,17 +245,6 @@ async def test_a_rule_plan_shows_only_the_past_interventions_as_needing_approval
         patch.setattr("node.features.access.policies.api.CHANGES_LISTED_MAX", 0)
         plan = await shop.call(ADMIN, "/v1/access/rules:plan", {"text": RULE})
     assert (plan["changes"], plan["changes_total"]) == ([], 1)
-
-
-async def test_during_an_upgrade_the_rule_is_refused_and_audit_records_keep_their_old_text(tmp_path):
-    async with approvals_node(tmp_path, level=LEVEL_0_23 - 1) as node:
-        shop = await prepare_shop(node)
-        assert (await request_as(node, ADMIN, "PUT", "/v1/access/rules", {"text": RULE}))[0] in (409, 503)
-        _, dead_letter = await shop.dead_letter()
-        await shop.call(OPERATOR, f"/v1/dead-letters/{dead_letter}/resolve", {"value": 1})
-        [listed] = (await shop.report()).interventions
-        [text] = (await shop.leader.singleton(AuditLog).read(listed.record - 1, listed.record)).texts
-        assert (listed.kind, record_of(text).about) == ("supplied_result", "")
 
 
 async def test_a_client_cannot_reuse_the_id_of_an_approved_request(shop):

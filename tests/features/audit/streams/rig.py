@@ -20,7 +20,7 @@ from node.features.audit.streams.feed import StreamTiming
 from node.features.audit.streams.queries import GetAuditStream, PutAuditStreamRequest
 from node.features.audit.streams.state import STREAMS, AuditStream, AuditStreamSpec
 from node.features.audit.streams.views import StreamView
-from node.schema.feature_levels import AUDIT_LOG_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 from node.worker.settings import WorkerSettings
 from tests.unit.coordinator.rig import running
 from tests.waiting import until
@@ -104,7 +104,7 @@ class Leader:
 @contextlib.asynccontextmanager
 async def leading(folder: Path, worker: WorkerSettings | None = None, **pace: Any) -> AsyncIterator[Leader]:
     async with running(
-        folder / "n", {}, settings=Settings(flush_interval_s=0.02), serve=True, level=AUDIT_LOG_LEVEL
+        folder / "n", {}, settings=Settings(flush_interval_s=0.02), serve=True, level=LEVEL_0_24
     ) as rig:
         leader = Leader(rig.engine, replace(QUICK, **pace), worker or WorkerSettings())
         streaming = asyncio.create_task(leader.streamer.run())

@@ -19,7 +19,7 @@ from node.features.privacy.erasure.rows import SCRUBS
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold
 from node.language.messages import NewDataKey, RetryPolicy, StepPolicy
-from node.schema.feature_levels import DATA_SUBJECTS_LEVEL
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.class_keys import hash_subjects, new_seed
 from node.values.classified_format import encode_classes
 from node.values.key_row_format import KeyRow
@@ -78,7 +78,7 @@ class ErasureRig:
         _, token = await self.leader.cluster.create_token("voter", 60, 1)
         await self.leader.cluster.admit(
             token.hash,
-            ClusterMember(node, f"{node}:1", "", "voter", "1", 1, None, {}, level=DATA_SUBJECTS_LEVEL),
+            ClusterMember(node, f"{node}:1", "", "voter", "1", 1, None, {}, level=LEVEL_0_23),
         )
 
     async def hold(self, name, **what):
@@ -119,6 +119,6 @@ def waits(erasure):
 @contextlib.asynccontextmanager
 async def erasure_rig(directory, signer=None, log=None, **settings):
     given = {"settings": Settings(**settings), "clock": MovedClock(), "log": log}
-    async with running(directory, {"plan": PLAN}, capacity=0, level=DATA_SUBJECTS_LEVEL, **given) as rig:
+    async with running(directory, {"plan": PLAN}, capacity=0, level=LEVEL_0_23, **given) as rig:
         rig.engine.signer = lambda: signer
         yield ErasureRig(rig.engine)

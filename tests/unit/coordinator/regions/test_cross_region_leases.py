@@ -9,7 +9,6 @@ import pytest
 
 from node.features.regions.scheduling.leases import LEASE_EXTENSION_S, REMOVAL_GRACE_S, lease_extensions
 from node.identity.sites import Site
-from node.schema.feature_levels import REGIONS_LEVEL
 from node.worker.task_protocol import HeartbeatTakenFar
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
@@ -117,14 +116,13 @@ async def test_half_of_the_lease_always_remains_at_200_ms_latency(tmp_path, monk
 
 
 @virtual
-async def test_longer_leases_need_the_feature_level_and_end_after_the_last_remote_region_leaves(tmp_path):
+async def test_longer_leases_end_after_the_last_remote_region_leaves(tmp_path):
     async with multi_region_cluster(tmp_path) as cluster:
         members, now = cluster.coordinator.leader.membership, cluster.coordinator.leader.cluster_time
-        assert lease_extensions(members, REGIONS_LEVEL, now) == ({"w1", "w2"}, LEASE_EXTENSION_S)
-        assert lease_extensions(members, REGIONS_LEVEL - 1, now) == (set(), 0)
+        assert lease_extensions(members, now) == ({"w1", "w2"}, LEASE_EXTENSION_S)
         await cluster.coordinator.cluster.remove_member("w1")
-        assert lease_extensions(members, REGIONS_LEVEL, now + 60) == (set(), LEASE_EXTENSION_S)
-        assert lease_extensions(members, REGIONS_LEVEL, now + REMOVAL_GRACE_S + 1) == (set(), 0)
+        assert lease_extensions(members, now + 60) == (set(), LEASE_EXTENSION_S)
+        assert lease_extensions(members, now + REMOVAL_GRACE_S + 1) == (set(), 0)
 
 
 @pytest.mark.parametrize("leader", ["v1", "v2"])
