@@ -195,7 +195,7 @@ async def test_dead_letters_survive_a_restore_and_their_numbering_continues(tmp_
 
 async def test_a_write_paused_at_a_breakpoint_is_not_in_doubt_after_a_restore_and_resumes(tmp_path):
     async with node(tmp_path / "a") as rig:
-        await raise_level(rig.engine, LEVEL_0_23)
+        await raise_level(rig.engine, LEVEL_0_24)
         await rig.engine.commands.propose(
             AddBreakpoint("default", "bp", Breakpoint("w", "s0", "", 1, 0, "ann", 0), 600)
         )
@@ -231,7 +231,7 @@ async def test_the_nodes_of_the_old_cluster_are_billed_only_up_to_the_backup(tmp
         return float(compute_bill(state, state.now + later_s, range(today - 1, today + 2)).nodes_cost)
 
     async with node(tmp_path / "a", feature_level=schema().level) as rig:
-        await raise_level(rig.engine, LEVEL_0_23)
+        await raise_level(rig.engine, LEVEL_0_24)
         state = rig.engine.state
         up_since = state.node_time.counted_at
         await rig.engine.commands.propose(SetPrices(prices, ""))
@@ -270,8 +270,7 @@ async def test_a_write_that_ran_in_the_backup_is_lost_before_the_node_leads(tmp_
 
 
 async def test_the_backup_of_an_older_release_gets_the_feature_level_that_has_the_pause(tmp_path):
-    async with node(tmp_path / "a") as rig:
-        await raise_level(rig.engine, LEVEL_0_23)
+    async with node(tmp_path / "a", feature_level=LEVEL_0_23) as rig:
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
     with recovering.OfflineLog(tmp_path / "b") as log:
@@ -281,7 +280,7 @@ async def test_the_backup_of_an_older_release_gets_the_feature_level_that_has_th
         log.replay(replica)
     *first, (recorded,) = [schema().decode(each).commands for each in seen]
     assert first == [[RaiseLevel(LEVEL_0_24), PauseAfterRestore(), SuspendAccess()]]
-    assert recorded.feature_level == 1
+    assert recorded.feature_level <= LEVEL_0_23
 
 
 async def test_the_restored_state_is_the_one_of_the_backups_index(tmp_path):

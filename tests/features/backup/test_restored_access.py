@@ -25,7 +25,7 @@ from node.features.backup.writer import write_backup
 from node.features.executions.step_logs.backup import LINES
 from node.features.executions.step_logs.lines import StepLogReadRequest
 from node.features.executions.step_logs.store import StepLogSettings, StepLogStore
-from node.schema.feature_levels import LEVEL_0_22, LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from raft.storage_api import Config
 from tests.features.backup.test_backup import back_up, node
 from tests.support.nodes.embedded_node import embedded_node, run_cli
@@ -43,8 +43,7 @@ async def give_access(rig: Rig, level: int) -> None:
     """Create the token `t1`, and the grants `g-1` (admin for Max) and `g-2` (from an admin of all tenants)."""
     await raise_level(rig.engine, level)
     await AccessRegistry(rig.engine).create(ApiToken("t1", b"hash", "ci", "acme", "admin", 0.0, 0.0), 3600.0)
-    if level >= LEVEL_0_23:
-        await rig.engine.commands.propose(CreateSession("digest", "t1"))
+    await rig.engine.commands.propose(CreateSession("digest", "t1"))
     until = rig.engine.cluster_clock.now() + 3600.0
     await rig.engine.commands.propose(
         PutGrant("acme", "g-1", TemporaryGrant("jwt:max", "admin", until, "", 0.0, ""))
@@ -64,16 +63,16 @@ def access_of(rig: Rig) -> tuple[bool, str]:
 @pytest.mark.parametrize(
     ("level", "keep_tokens", "expected"),
     [
+        (LEVEL_0_24, False, (False, "viewer", LEVEL_0_24)),
         (LEVEL_0_23, False, (False, "viewer", LEVEL_0_24)),
-        (LEVEL_0_22, False, (False, "viewer", LEVEL_0_24)),
-        (LEVEL_0_22, True, (True, "admin", LEVEL_0_24)),
+        (LEVEL_0_23, True, (True, "admin", LEVEL_0_24)),
     ],
 )
 @pytest.mark.parametrize("how", ["restore", "recover"])
 async def test_tokens_and_grants_are_suspended_unless_they_are_kept(
     tmp_path, how, level, keep_tokens, expected
 ):
-    async with node(tmp_path / "a") as rig:
+    async with node(tmp_path / "a", feature_level=level) as rig:
         await give_access(rig, level)
         await back_up(rig.engine, tmp_path / "file")
         node_id = rig.log.node_id
@@ -91,7 +90,7 @@ async def test_tokens_and_grants_are_suspended_unless_they_are_kept(
 
 async def test_only_a_permanent_admin_with_the_same_scope_can_confirm(tmp_path):
     async with node(tmp_path / "a") as rig:
-        await give_access(rig, LEVEL_0_23)
+        await give_access(rig, LEVEL_0_24)
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
     async with node(tmp_path / "b") as rig:
@@ -168,7 +167,7 @@ def test_a_restored_node_rejects_a_revoked_token_and_reports_missing_logs(tmp_pa
     with embedded_node(tmp_path / "b") as new, new.client() as client:
 
         def status_with(token: str | None) -> int:
-            with SyncClient(new.webhook_url, token=token) as holder:
+            with SyncClient(new.address, token=token) as holder:
                 try:
                     holder.access.whoami()
                 except ApiError as error:

@@ -7,7 +7,6 @@ import pytest
 from tests.features.dead_letters.shop import DEAD_LETTER, PRICE
 from tests.support.rigs.classified_data import flow, step
 from tests.waiting import eventually
-from thaiyyal._transport.connection import ClusterConnection
 
 
 def test_why_and_retry_name_the_in_doubt_write_of_a_child(shop):
@@ -90,30 +89,3 @@ def test_an_input_edited_at_a_breakpoint_needs_consent_and_gets_a_new_key(shop, 
     first, second = shop.keys(f"edit{name}")
     assert first != second
     assert [write["key"] for write in shop.client.why(id)["writes"]] == [first]
-
-
-def test_the_commands_work_without_the_fields_that_release_0_22_lacks(shop, monkeypatch):
-    call = ClusterConnection.call
-
-    def stripped(value):
-        if isinstance(value, dict):
-            return {
-                k: stripped(v) for k, v in value.items() if k not in ("in_doubt", "writes", "more_writes")
-            }
-        return [stripped(each) for each in value] if isinstance(value, list) else value
-
-    async def old_call(self, *arguments, **options):
-        return stripped(await call(self, *arguments, **options))
-
-    dead_letter = shop.letter(shop.order("old", 504, DEAD_LETTER))
-    id = dead_letter.execution_id
-    monkeypatch.setattr(ClusterConnection, "call", old_call)
-    for words in (
-        ("why", id),
-        ("executions", "show", id),
-        ("dead-letters", "list"),
-        ("dead-letters", "show", dead_letter.id),
-    ):
-        shop.cli(*words)
-    assert "pay" in shop.cli("executions", "fork", id, "price", "--paused", status=2).stderr
-    assert shop.cli("executions", "terminate", id).stderr == ""

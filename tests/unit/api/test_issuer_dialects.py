@@ -119,7 +119,7 @@ async def test_a_device_code_without_state_is_unchanged_so_that_older_nodes_can_
 async def test_a_device_login_works_at_google(secret_file: Path) -> None:
     issuer = Google(secret_file)
     code = await issuer.node().begin_device()
-    assert code.url == f"{ISSUER}/verify"
+    assert code.address == f"{ISSUER}/verify"
     node = issuer.node()
     assert await node.finish_device(code.device_code) == DeviceLoginPending(slow_down=False)
     before = issuer.requests
