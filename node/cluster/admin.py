@@ -8,7 +8,7 @@ from typing import Annotated, Literal, Protocol
 import msgspec
 from msgspec import Struct
 
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import LEVEL_0_1
 from node.schema.json_fields import Count, Doc, Internal, Timestamp, schema_name
 
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
@@ -105,9 +105,9 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     next: Annotated[str, Doc("The current or pending change to the set of voters. Empty if there is none.")]
     feature_level: Annotated[
         Count, Doc("The cluster feature level, which all members support. It never decreases.")
-    ] = BASE_LEVEL
+    ] = LEVEL_0_1
     feature_level_max: Annotated[Count, Doc("The highest feature level that any member supports.")] = (
-        BASE_LEVEL
+        LEVEL_0_1
     )
     feature_level_held_by: Annotated[
         list[str], Doc("The members that must be upgraded before the feature level can rise.")

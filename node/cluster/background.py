@@ -92,7 +92,7 @@ class NodeContext:
     witnesses: Callable[[], frozenset[str]]
     site: Site
     learners: Callable[[], frozenset[str]]
-    level: Callable[[], int]  # cluster feature level; 1 on a worker until a leader reports it
+    level: Callable[[], int]  # cluster feature level, as far as this node knows
     access_broker: AccessBroker  # controls the outside access of steps on this node
     hosts: HostManager  # the processes that run the code of step packages
     vault: VaultManager

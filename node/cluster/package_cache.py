@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 from node.cluster.rpc.queries import LeaderCaller, Query
 from node.coordinator.state.resources.packages import PackageCatalog, StoredPackage, Wheel
 from node.errors import NotFound, ThaiyyalError
-from node.schema.feature_levels import PACKAGES_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -46,12 +45,9 @@ class GetPackage(Query[StoredPackage | None], frozen=True, tag=2):
 class PackageCache:
     """Caches the leader's package list. `rows` and `known` remain the same objects until the list changes."""
 
-    def __init__(
-        self, ask: LeaderCaller | None = None, level: Callable[[], int] = lambda: PACKAGES_LEVEL
-    ) -> None:
+    def __init__(self, ask: LeaderCaller | None = None) -> None:
         """Create the cache. It stays empty if it has no way to call the leader."""
         self._call_leader = ask
-        self._level = level
         self._fetching = asyncio.Lock()
         self.rows: Mapping[str, StoredPackage] = {}
         self.known = PackageCatalog()
@@ -75,7 +71,7 @@ class PackageCache:
 
     async def refresh(self) -> None:
         """Fetch changed packages from the leader. Raises `Unavailable`."""
-        if self._call_leader is None or self._level() < PACKAGES_LEVEL:
+        if self._call_leader is None:
             return
         if self._has(await self._call_leader(PackageRevisions())):
             return

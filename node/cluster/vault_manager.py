@@ -227,7 +227,7 @@ class VaultManager(VaultRows):
         return self._class_keys[tenant]
 
     async def ready_class_key(self, tenant: str) -> bytes:
-        """Return the tenant's key for classified values, creating it if needed. Requires cluster feature level 8.
+        """Return the tenant's key for classified values, creating it if needed.
 
         Raises `RequestInvalid` without a master key, `KeyMissing` or `Unavailable`.
         """

@@ -25,6 +25,7 @@ from node.language.packages.pins import NO_PACKAGES, Packages
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.input_digest import edge_input_usage_by_step
 from node.language.steps.base import Settings, StepType
+from node.language.v2.steps.analytics import is_analytics_step
 from node.language.values import Value
 from node.values.input_binding import InputBinder
 
@@ -55,6 +56,14 @@ def language_compiler(
             msgspec.msgpack.encode(control),
             definition.workflow_id,
             bind,
+            next(
+                (
+                    f"nodes[{step.index}]"
+                    for step in definition.steps
+                    if is_analytics_step(step, definition.language_version)
+                ),
+                "",
+            ),
             feature_requirements_of(definition, control),
             plan.state_uses,
             partial(

@@ -8,10 +8,11 @@ of them imports this module.
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from node.coordinator.change_feed import FeedPiece
 from node.coordinator.clock import Clock, ClusterClock, SystemClock
@@ -52,9 +53,13 @@ from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.store.stores import RunBlocking, Stores
 from node.identity.chain_signatures import ChainSigner
-from node.schema.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24, SERVED_LEVEL_MIN
 from node.supervision.supervisor import Service
 from raft.driver import LeaderReady, NodeStopped
+
+log = logging.getLogger(__name__)
+
+_RAISE_AGAIN_S: Final = 1.0
 
 
 class Coordinator:
@@ -319,8 +324,28 @@ class Coordinator:
             and self.may_lead
             and not self.commands.is_closed
         ):
-            self.leader.lead(self.commands.raft)
-            self._leading.set()
+            if commands := self.cluster.commands_before_leading():
+                batch = c.Batch(self.state.now, 0.0, 0, commands)
+                self.commands.raft.propose_nowait(c.encode(batch)).add_done_callback(self._lead_after)
+            else:
+                self.leader.lead(self.commands.raft)
+                self._leading.set()
+
+    def _lead_after(self, raising: asyncio.Future[Any]) -> None:
+        """Start leading once the feature level has been raised, or try again soon, such as when the disk was full."""
+        error = None if raising.cancelled() else raising.exception()
+        if self.state.level < SERVED_LEVEL_MIN:
+            log.warning(
+                "the cluster feature level cannot be raised now",
+                extra={"event": "cluster.level_kept", "reason": str(error or raising)},
+            )
+            self._loop.call_later(_RAISE_AGAIN_S, self._lead_unless_leading)
+        else:
+            self._lead_unless_leading()
+
+    def _lead_unless_leading(self) -> None:
+        if not self.is_leading:
+            self._start_leading()
 
     def _stop_leading(self) -> None:
         if self.leader.leadership.is_leading and not self._leader_ready:

@@ -49,6 +49,7 @@ class CompiledDefinition:
     control_bytes: bytes
     workflow_id: str
     bind: InputBinder | None = None  # If None, inputs are used as given.
+    analytics_step: str = ""  # The path of its first `analytics` step, which needs a permission.
     needs: tuple[FeatureRequirement, ...] = ()
     state_uses: tuple[StateUse, ...] = ()
     full_plan: Callable[[], Plan] | None = None  # Compiles it again, including step data. This blocks.

@@ -77,7 +77,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     execution_id: str
     workflow: bytes | None = None
     workflow_id: str | None = None
-    version: VersionPin = None  # May be a label from feature level 10.
+    version: VersionPin = None  # May be a label.
     inputs: bytes | None = None
     priority: int = 5
     tags: dict[str, str] = {}
@@ -109,8 +109,8 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     refused: str = ""  # See `commands.Start` for this field and the next.
     passes_budgets: bool = False
     owner: str = ""  # The user on whose behalf an alert starts (leader/admission/deferred_starts.py).
-    options: StartOptions | None = None  # From feature level 20. Its business key is plain text.
-    is_failure_handler: bool = False  # From feature level 20. `owner` then becomes its initiator.
+    options: StartOptions | None = None  # Its business key is plain text.
+    is_failure_handler: bool = False  # `owner` then becomes its initiator.
     refuses_mistakes: bool = False  # With `workflow`: it is a new definition, and not from the original API.
 
     @property

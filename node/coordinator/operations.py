@@ -110,9 +110,7 @@ class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
     keys: dict[str, str] | None = None
     digest: Plain = b""
     row: Plain = b""  # An encoded `NewDataKey`, if the original has classified values.
-    at: int | None = (
-        None  # Fork after this event instead of at `step`. This field and those below need feature level 15.
-    )
+    at: int | None = None  # Fork after this event instead of at `step`.
     path: tuple[int, ...] = ()  # The loop iteration of `step`.
     workflow: Plain | None = None  # A replacement definition.
     version: int | None = None  # another version of its workflow
@@ -123,11 +121,6 @@ class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
     def needs_recording(self) -> bool:
         """Whether the fork certainly needs the original's recording, and not just its record."""
         return self.at is not None or bool(self.path) or self.workflow is not None or self.version is not None
-
-    @property
-    def needs_recording_level(self) -> bool:
-        """Whether the fork uses a field that members below feature level 15 would ignore."""
-        return self.needs_recording or self.is_paused
 
     @property
     def changes(self) -> list[str]:

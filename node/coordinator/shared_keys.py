@@ -11,7 +11,7 @@ from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
 from node.language.messages import Concurrency, ControlPlan
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.key_collisions import (
     CONCURRENCY,
     SCOPE_MISSING,
@@ -30,8 +30,7 @@ class SharedKeys:
         self._tenant = tenant
         self._may_read = may_read
         self._users: dict[KeyPattern, set[str]] = {}
-        # The correction is to add `scope`, which needs this level.
-        for name, plan in _active_plans(state, tenant) if state.level >= LEVEL_0_23 else ():
+        for name, plan in _active_plans(state, tenant):
             for limit in _keyed_limits(plan):
                 if (
                     limit.scope != "workflow"

@@ -42,8 +42,6 @@ from node.identity.join_messages import (
     CA_PATH,
     JOIN_PATH,
     RESPONSE_BYTES_MAX,
-    WITNESS_PROTOCOL,
-    WITNESS_TOO_EARLY,
     JoinCall,
     JoinProblem,
     JoinRequest,
@@ -335,8 +333,6 @@ async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) 
     if problem.again or status >= 500:
         wait_s = min(float(retry_after), 10.0) if retry_after.isdigit() else None
         raise _TryAgain(problem.code, problem.message, wait_s=wait_s)
-    if problem.code == "protocol_unknown" and call.request.protocol_min == WITNESS_PROTOCOL:
-        problem = JoinProblem(code="witness_too_early", message=WITNESS_TOO_EARLY)
     advice = _ADVICE.get(problem.code)
     message = f"{target} rejected the join: {problem.message}"
     if advice:  # replaces the server's advice

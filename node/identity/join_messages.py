@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import LEVEL_0_1
 
 CA_PATH: Final = "/cluster/ca"
 JOIN_PATH: Final = "/cluster/join"
@@ -20,12 +20,7 @@ RESPONSE_BYTES_MAX: Final = 1024 * 1024
 MEMBERS_MAX: Final = 1000  # addresses per response; gossip supplies the rest
 PROTOCOL: Final = 1  # the version that voters and workers speak
 WITNESS_PROTOCOL: Final = 2
-"""The only protocol version that a witness offers, so that nodes that would mistake it for a voter reject it."""
-WITNESS_TOO_EARLY: Final = (
-    "a witness can join only when all members run release 0.21 or newer: older members would treat it as a "
-    "full voter, send it keys and let it become the leader. Upgrade or remove them (`thaiyyal-node cluster "
-    "members` shows the versions), and restart the witness with the same token"
-)
+"""The only protocol version that a witness offers."""
 
 
 class JoinRequest(Struct, frozen=True, kw_only=True):
@@ -41,7 +36,7 @@ class JoinRequest(Struct, frozen=True, kw_only=True):
     slots: int = 0
     queues: list[str] | None = None  # None: every queue
     labels: dict[str, str] = {}
-    level: int = BASE_LEVEL  # the highest feature level that it supports
+    level: int = LEVEL_0_1  # the highest feature level that it supports
 
 
 class JoinCall(Struct, frozen=True, kw_only=True):

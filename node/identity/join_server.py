@@ -13,12 +13,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 import msgspec
 from aiohttp import web
+from cachetools import LRUCache
 
 from node.errors import (
     NotFound,
@@ -65,12 +65,11 @@ class JoinRateLimiter:
     costs some work.
     """
 
-    __slots__ = ("_buckets", "_per_s", "addresses_max")
+    __slots__ = ("_buckets", "_per_s")
 
     def __init__(self, per_s: float = 5.0, *, addresses_max: int = 4096) -> None:
         self._per_s = per_s
-        self.addresses_max = addresses_max
-        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()  # (attempts left, time)
+        self._buckets: LRUCache[str, tuple[float, float]] = LRUCache(addresses_max)  # (attempts left, time)
 
     def take(self, address: str, now: float) -> float:
         """Count an attempt and return 0, or return the seconds until one is allowed."""
@@ -97,9 +96,6 @@ class JoinRateLimiter:
 
     def _set(self, address: str, left: float, now: float) -> None:
         self._buckets[address] = (left, now)
-        self._buckets.move_to_end(address)
-        while len(self._buckets) > self.addresses_max:
-            self._buckets.popitem(last=False)
 
 
 class JoinServer:

@@ -1,7 +1,7 @@
 """A node's site: its region, its witness flag and its preferred home region.
 
 The site is encoded in reserved labels, which join requests, reports, gossip and member rows already carry. A node
-without a region therefore sends nothing extra, and older releases treat these labels like any others.
+without a region therefore sends nothing extra.
 """
 
 from __future__ import annotations

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable
-from contextvars import ContextVar
 from datetime import datetime
 from typing import Any, Final
 
@@ -25,7 +24,6 @@ from node.language.values import (
     StringPtr,
     StringSlice,
     Value,
-    to_json,
 )
 
 depth_max: Final = 250  # Keeps recursive traversals far below Python's recursion limit.
@@ -39,13 +37,6 @@ BIG_INT: Final = 10
 _BIG_INT_BYTES_MAX: Final = 512
 BYTES: Final = 9
 """The extension type of `Bytes`: a four-byte length, the encoded `[type, name]` of that length, then the data."""
-
-
-use_legacy_encoding: ContextVar[bool] = ContextVar("codec.for_older", default=False)
-"""If true, `encode` writes the format that release 0.1.0 can read (ADR 0011).
-
-Bytes are written as their JSON object, and integers beyond 64 bits as float64.
-"""
 
 
 class CodecError(WorkflowError):
@@ -67,15 +58,6 @@ def encode(value: Value) -> bytes:
     if len(data) > depth_max and _containers_at_most(data) > depth_max and not _is_within_depth(value):
         raise CodecError(f"value too deeply nested (limit: {depth_max} levels)")
     return data
-
-
-def to_legacy_encoding(data: bytes) -> bytes:
-    """Re-encode a value in the format of `use_legacy_encoding`. Raises `CodecError`."""
-    token = use_legacy_encoding.set(True)
-    try:
-        return encode(decode(data))
-    finally:
-        use_legacy_encoding.reset(token)
 
 
 def encode_bytes_header(size: int, type: str | None, name: str | None) -> bytes:
@@ -187,13 +169,9 @@ def _make_default(depth: int) -> Callable[[Any], Any]:
         if kind is StringPtr:
             return msgpack.ExtType(_STRING_PTR, _pack(value.value, depth + 1))
         if kind is Bytes:
-            if use_legacy_encoding.get():
-                return to_json(value)
             labels: bytes = msgpack.packb([value.type, value.name])
             return msgpack.ExtType(BYTES, len(labels).to_bytes(4, "big") + labels + value.data)
         if kind is int:  # msgpack passes only the integers that it cannot encode.
-            if use_legacy_encoding.get():
-                return float(value)
             size = value.bit_length() // 8 + 1
             if size > _BIG_INT_BYTES_MAX:
                 raise CodecError(f"a whole number of {size} bytes (limit: {_BIG_INT_BYTES_MAX})")

@@ -63,7 +63,7 @@ class InputSpec:
     description: str = ""
     choices: tuple[Value, ...] = ()  # Allowed strings or numbers. For an array, the allowed elements.
     format: str | None = None  # For strings: lines | date | datetime
-    new_keys: tuple[str, ...] = ()  # The keys of `inputs.LEVEL2_KEYS` that the declaration uses.
+    new_keys: tuple[str, ...] = ()  # The keys of `inputs.V2_KEYS` that the declaration uses.
     types: DeclaredTypes | None = (
         None  # If set, it has the input's schema, and `type` only selects a form field.
     )
@@ -82,7 +82,6 @@ class DeclaredClassification:
     has_definite_tags: bool = True  # see `WorkflowClassification.has_definite_tags`
     # Invalid tags and facts. A new submission is rejected, but a stored version still runs.
     problems: tuple[ValidationIssue, ...] = ()
-    new_syntax_path: str = ""  # The first tag that releases below feature level 8 cannot load.
     custom_classes: Mapping[str, str] = field(
         default_factory=dict
     )  # The path of each class that is not built in.

@@ -86,9 +86,9 @@ class Task(Struct, frozen=True, array_like=True):
     deadline_s: float | None  # start to close, relative seconds
     heartbeat: bytes | None = None  # details of the previous attempt's last heartbeat
     trace: str = ""  # The execution's trace context in an internal format. "" if not traced.
-    level: int = 1  # The cluster feature level. Below 2, release 0.1.0 must be able to read results.
-    has_new_inputs: bool = False  # In a fork: `state` was built from other inputs. Since feature level 15.
-    stops: TaskBreakpoints | None = None  # Since feature level 17.
+    level: int = 1  # The cluster feature level.
+    has_new_inputs: bool = False  # In a fork: `state` was built from other inputs.
+    stops: TaskBreakpoints | None = None
 
 
 def steps_to_run(task: Task, steps: tuple[int, ...]) -> tuple[int, ...]:
@@ -104,7 +104,7 @@ def steps_to_run(task: Task, steps: tuple[int, ...]) -> tuple[int, ...]:
 class StepError(Struct, frozen=True, array_like=True):
     """A step failure. `node` is the step ID, and `message` is the full text that users see.
 
-    Three fields describe a failure inside a loop. They are in the Raft log since feature level 2. `item` is a preview
+    Three fields describe a failure inside a loop. `item` is a preview
     of the item. `path` is its index in each enclosing loop. `place` is the path with step names, such as `share[137]`
     or `orders[2].share[7]`.
     """
@@ -117,7 +117,7 @@ class StepError(Struct, frozen=True, array_like=True):
     item: str = ""
     path: tuple[int, ...] = ()
     place: str = ""
-    # Whether a write may have taken effect. If None, `code` decides. Since feature level 20.
+    # Whether a write may have taken effect. If None, `code` decides.
     in_doubt: bool | None = None
 
 
@@ -168,7 +168,7 @@ class ClassifiedDataUse(Struct, frozen=True, array_like=True):
     hosts: tuple[str, ...] = ()  # The hosts that it sent the data to.
     items: list[tuple[bytes, bytes]] = []  # (key row, subjects) of each loop item.
     seed: bytes = b""  # Set if an execution without a key row is about to start one that has a row.
-    successor: NewDataKey | None = None  # The key of a `restart` step's result. Since feature level 20.
+    successor: NewDataKey | None = None  # The key of a `restart` step's result.
 
 
 class Wait(Struct, frozen=True, array_like=True):
@@ -180,12 +180,12 @@ class Wait(Struct, frozen=True, array_like=True):
     until: float | None = None  # unix seconds
     name: str | None = None
     data: bytes | None = None
-    ask: ApprovalPrompt | None = None  # Set for an approval. In the Raft log since feature level 6.
-    key: NewDataKey | None = None  # The key of the child execution. Since feature level 8.
+    ask: ApprovalPrompt | None = None  # Set for an approval.
+    key: NewDataKey | None = None  # The key of the child execution.
 
 
 class Turn(Struct, frozen=True, array_like=True):
-    """The commands of a workflow function after it has received new events. Since feature level 20.
+    """The commands of a workflow function after it has received new events.
 
     Each command has the number of events that the function had received when it gave the command.
     """
@@ -214,13 +214,11 @@ class Spawn(Struct, frozen=True, array_like=True):
     carry: bytes | None = (
         None  # Returned with the results: `resume` is [carry, results, failed count, last error].
     )
-    digest: bytes = (
-        b""  # Identifies the items, so that a failed loop can resume. In the Raft log since feature level 2.
-    )
-    is_bare: bool = False  # Items omit `outer`, the enclosing loop's item. Since feature level 3.
-    # Each item's policy keys, by expression. Since feature level 20.
+    digest: bytes = b""  # Identifies the items, so that a failed loop can resume.
+    is_bare: bool = False  # Items omit `outer`, the enclosing loop's item.
+    # Each item's policy keys, by expression.
     keys: dict[str, list[str]] | None = None
-    turn: Turn | None = None  # Set for a `code` step, whose items are its new calls. Since feature level 20.
+    turn: Turn | None = None  # Set for a `code` step, whose items are its new calls.
 
 
 class AttemptOccupancy(Struct, frozen=True, array_like=True, gc=False):
@@ -233,7 +231,7 @@ class AttemptOccupancy(Struct, frozen=True, array_like=True, gc=False):
 
 
 REGION_WAIT_METER: Final = "=regions"
-"""The meter for the microseconds that an attempt waited for other regions, since feature level 19.
+"""The meter for the microseconds that an attempt waited for other regions.
 
 The coordinator records it. Steps cannot use this name.
 """
@@ -249,10 +247,10 @@ class Usage(Struct, frozen=True, array_like=True, gc=False):
     bytes_in: UsageAmount = 0  # The encoded size of its inputs.
     bytes_out: UsageAmount = 0  # The encoded size of its results.
     calls: UsageAmount = 0  # requests of `http` steps
-    meters: tuple[tuple[str, float], ...] = ()  # Usage of paid external services. Since feature level 14.
-    # In the journal since feature level 14. A sum can have several.
+    meters: tuple[tuple[str, float], ...] = ()  # Usage of paid external services.
+    # A sum can have several.
     occupied: tuple[AttemptOccupancy, ...] = ()
-    input_hash: str = ""  # The hex hash of a read step's request (`input_digest.py`). Since feature level 18.
+    input_hash: str = ""  # The hex hash of a read step's request (`input_digest.py`).
 
     @property
     def metered(self) -> tuple[tuple[str, float], ...]:
@@ -271,14 +269,12 @@ class SegmentResult(Struct, frozen=True, array_like=True):
     wait: Wait | None = None
     spawn: Spawn | None = None
     usage: Usage | None = None
-    retry_after_s: int = (
-        0  # The minimum retry delay that the rejecting service set. In the Raft log since feature level 2.
-    )
-    marked: ClassifiedDataUse | None = None  # Since feature level 8.
+    retry_after_s: int = 0  # The minimum retry delay that the rejecting service set.
+    marked: ClassifiedDataUse | None = None
     # (breakpoint ID, error of its condition). Never in the Raft log.
     problems: tuple[tuple[str, str], ...] = ()
     # An encoded object with the `status`, `headers` and `body` of an HTTP error that an error port or a guard handles.
-    # It is separate from `error`, which the journal and dead letters store. Since feature level 20.
+    # It is separate from `error`, which the journal and dead letters store.
     error_response: bytes | None = None
 
 
@@ -319,7 +315,7 @@ class Concurrency(Struct, frozen=True, array_like=True):
     max: int
     key: str | None = None
     on_full: str = "queue"  # queue | cancel_oldest | reject
-    scope: str | None = None  # workflow | tenant. Since feature level 20.
+    scope: str | None = None  # workflow | tenant.
 
 
 class RateLimit(Struct, frozen=True, array_like=True):
@@ -353,8 +349,8 @@ class StepPolicy(Struct, frozen=True, array_like=True):
     concurrency: Concurrency | None = None
     rate: RateLimit | None = None
     hedge: bool = False  # A slow attempt may also be sent to a second worker. Never for a write.
-    resources: Resources | None = None  # Since feature level 14.
-    undo: str = ""  # The first step of its compensation. Since feature level 20, like the next field.
+    resources: Resources | None = None
+    undo: str = ""  # The first step of its compensation.
     undo_if_in_doubt: bool = False  # The compensation is safe even if the write did not take effect.
 
 
@@ -373,8 +369,8 @@ class SegmentPlan(Struct, frozen=True, array_like=True):
     policy: StepPolicy | None = None
     # These become live, and handle the error, when the last step fails for good.
     error_edges: tuple[int, ...] = ()
-    package: str = ""  # The pin of its last step, the only one that can have one. Since feature level 11.
-    repeatable: bool = False  # The remote system honors the write's idempotency key. Since feature level 11.
+    package: str = ""  # The pin of its last step, the only one that can have one.
+    repeatable: bool = False  # The remote system honors the write's idempotency key.
 
 
 class BodyPlan(Struct, frozen=True, array_like=True):
@@ -389,7 +385,7 @@ class BodyPlan(Struct, frozen=True, array_like=True):
         None  # the step whose output is an item's result; None: the body's terminals decide
     )
     terminals: tuple[int, ...] = ()
-    undoes: int | None = None  # The step that it compensates. Since feature level 20, like the next field.
+    undoes: int | None = None  # The step that it compensates.
     is_finally: bool = False
 
 
@@ -422,14 +418,14 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     max_execution_time_s: float | None
     concurrency: Concurrency | None = None  # Applies to whole executions.
     rate: RateLimit | None = None
-    # By step, for approvals with non-default requirements. Since feature level 5.
+    # By step, for approvals with non-default requirements.
     deciders: dict[int, ApproverRequirements] = {}
-    marks: WorkflowClassification | None = None  # None without `class` and `subject`. Since feature level 8.
-    packages: tuple[str, ...] = ()  # Sorted pins. Since feature level 11.
-    # The connections that steps name, including `client` of `http`. Since feature level 11.
+    marks: WorkflowClassification | None = None  # None without `class` and `subject`.
+    packages: tuple[str, ...] = ()  # Sorted pins.
+    # The connections that steps name, including `client` of `http`.
     connections: tuple[str, ...] = ()
-    responders: tuple[int, ...] = ()  # The built-in `respond` steps. Since feature level 20.
-    races: tuple[int, ...] = ()  # The built-in `race` steps. Since feature level 20, like all fields below.
+    responders: tuple[int, ...] = ()  # The built-in `respond` steps.
+    races: tuple[int, ...] = ()  # The built-in `race` steps.
     restarts: tuple[int, ...] = ()  # The built-in `restart` steps.
     key: str | None = None  # The expression that gives an execution its business key.
     window: StartWindow | None = None

@@ -139,6 +139,8 @@ class Acceptor:
             tls=self._local.tls,
         )
         if refusal is not None:
+            if refusal.code == "protocol":  # Either side may be the one to upgrade, so both log it.
+                self._access.record_refusal(hello.node_id, refusal.code, f"this node {refusal.text}")
             return refusal
         try:
             cls = TrafficClass(hello.cls)

@@ -47,12 +47,12 @@ class PeerAccess:
         return "" if self.admission is None else self.admission.rejection_reason(peer, cls)
 
     def record_refusal(self, who: str, code: str, reason: str) -> None:
-        """Record that a peer rejected this node. Permanent refusals are logged once."""
+        """Record a refused connection to a peer. Permanent refusals are logged once."""
         if code not in _PERMANENT_REFUSALS or (who, code) in self.logged_refusals:
             return
         self.logged_refusals.add((who, code))
         log.warning(
-            "another node rejected this node",
+            "this node and a peer cannot connect",
             extra={"event": "links.refused_by", "peer": who, "code": code, "reason": reason},
         )
 

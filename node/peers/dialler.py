@@ -23,6 +23,7 @@ from node.peers.hello import (
     decode_refusal,
     decode_welcome,
     explain_refusal,
+    why_too_old,
     wrong_node,
 )
 from node.peers.port_client import DialTimedOut, PortClient, dial_timeout, explain_dial_error
@@ -214,6 +215,9 @@ class Dialler:
             raise _DialFailed(f"{address} sent a malformed response: {error}") from error
         if welcome.node_id != pair.peer:
             raise _DialFailed(wrong_node(welcome.node_id, address=address, expected=pair.peer))
+        if reason := why_too_old(pair.peer, welcome.version):
+            self._access.record_refusal(pair.peer, "protocol", reason)
+            raise _DialFailed(reason)
         if (
             pair.peer in self._access.refused
             or self._table.closing

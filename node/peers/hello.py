@@ -6,6 +6,7 @@ certificates have already proven the ids, and the hello only has to match them.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 import msgspec
@@ -14,6 +15,8 @@ from msgspec import Struct
 HELLO_BYTES_MAX: Final = 4096
 NODE_ID_LENGTH_MAX: Final = 64
 _TEXT_LENGTH_MAX: Final = 256
+OLDEST_PEER: Final = (0, 23)
+"""The major and minor version of the last release. Earlier releases have the same peer protocol, but other messages."""
 
 
 class LocalNode(Struct, frozen=True):
@@ -113,6 +116,18 @@ def protocol_of(hello: PeerHello, *, own_min: int, own_max: int) -> int | None:
     return newest if newest >= max(hello.protocol_min, own_min) else None
 
 
+def why_too_old(node_id: str, version: str) -> str:
+    """Return why a node of this version cannot be in one cluster with this node, or "" if it can."""
+    found = re.match(r"(\d{1,9})\.(\d{1,9})", version)
+    if found is None or (int(found[1]), int(found[2])) >= OLDEST_PEER:
+        return ""
+    oldest = f"{OLDEST_PEER[0]}.{OLDEST_PEER[1]}.0"
+    return (
+        f"node {node_id} runs version {version}, and a rolling upgrade works only from {oldest}: stop all nodes, "
+        "install the new version on each, and start them with their data directories"
+    )
+
+
 def check_hello(
     hello: PeerHello,
     *,
@@ -142,6 +157,8 @@ def check_hello(
             "same_node",
             "has the same node id as this node: two nodes are running from copies of one data directory",
         )
+    if reason := why_too_old(hello.node_id, hello.version):
+        return PeerRefusal(node_id, "protocol", f"(version {version}) refuses the connection: {reason}")
     if protocol_of(hello, own_min=protocol_min, own_max=protocol_max) is None:
         older = "this node" if hello.protocol_max < protocol_min else f"node {node_id}"
         return PeerRefusal(

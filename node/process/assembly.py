@@ -147,13 +147,12 @@ class NodeAssembly:
             local=coordinator,
             calls=calls,
             watch=watch,
-            level=self.cluster_level,
         )
         arrivals = None
         if self.voter is not None and cluster.site.region:
             arrivals = self.engine.arrivals = StartCounter(links.node_id)
             self.voter.count_arrivals(arrivals)
-        self.catalog = PackageCache(self.engine.call_leader, self.cluster_level)
+        self.catalog = PackageCache(self.engine.call_leader)
         self.access_broker = AccessBroker(self.vault)
         self.hosts = HostManager(settings.worker, self.access_broker, self.vault)
         self.background: dict[str, BackgroundService] = {}

@@ -12,7 +12,6 @@ from node.peers import TrafficClass
 from node.process.advice import NotReadyState, advise
 from node.process.assembly import NodeAssembly
 from node.process.failures import FailureRemedy, PeerFailed
-from node.schema.feature_levels import BASE_LEVEL
 from node.system.beat import BEAT_S, until_beat
 
 log = logging.getLogger(__name__)
@@ -70,9 +69,6 @@ def why_not_ready(node: NodeAssembly) -> str:
     if leader == network.node_id:
         if node.voter is None or not node.voter.coordinator.is_leading:
             return "this node is taking over as leader"
-        is_new_cluster = node.voter.has_founded and not node.partition.number
-        if is_new_cluster and node.voter.coordinator.state.level == BASE_LEVEL:
-            return "this node is setting the feature level of its new cluster"
         return ""
     return "" if network.mesh.is_up(leader, TrafficClass.API) else f"no connection to the leader {leader} yet"
 

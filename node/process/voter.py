@@ -129,7 +129,7 @@ class Voter:
                     service.on_members_changed(coordinator.state)
                 except Exception as error:
                     self._supervisor.record_fault(service.feature_name, error)
-            control.membership.poke()  # a new cluster has its feature level before anything runs on it
+            control.membership.poke()  # The members may now allow a higher feature level.
 
         self.has_founded = is_founder
         self._log = log = await Raft.open(

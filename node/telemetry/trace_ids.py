@@ -6,7 +6,7 @@ Callers and other services see two headers:
     tracestate:  vendor=value,other=…
 
 Inside the cluster, a trace is one string. It is either the `traceparent`, or the same with version `fe` and the
-`tracestate` appended. A 0.1.0 node reads the latter as a future version of the standard, and ignores the state.
+`tracestate` appended.
 
 A span's ID is derived from its execution, attempt or step. Each node can therefore export its own spans and name those
 of other nodes as parents, and only that one string has to be sent or stored.
@@ -67,15 +67,12 @@ def parse_state(lines: Sequence[str]) -> str:
     return state
 
 
-def normalize_trace(text: str, *, with_state: bool) -> str:
-    """Return another node's trace string in this version's format, or "" if it is invalid.
-
-    `with_state` means that all readers understand the appended state (feature level 2).
-    """
+def normalize_trace(text: str) -> str:
+    """Return another node's trace string in this version's format, or "" if it is invalid."""
     found = parse(text) if text else None
     if found is None:
         return ""
-    state = parse_state([text[56:]]) if with_state and text.startswith(_WITH_STATE) else ""
+    state = parse_state([text[56:]]) if text.startswith(_WITH_STATE) else ""
     return format_trace(found.trace_id, found.parent_id, sampled=found.sampled, state=state)
 
 

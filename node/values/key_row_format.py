@@ -41,7 +41,6 @@ class KeyRow(Struct, array_like=True, frozen=True, gc=False):
     erased: dict[str, int] = {}  # data class -> time of erasure
     is_barred: bool = False  # a legal hold blocks its erasure; decrypting requires `data:held`
     follows: bytes = b""  # the row of a parent or a fork's origin, which feeds this one but cannot list it
-    # The next two fields are from feature level 20.
     former_feeds: tuple[bytes, ...] = ()  # its `feeds` until its execution restarted
     signal_rows: dict[bytes, tuple[bytes, ...]] = {}  # payload of an inherited signal -> the rows it may need
 

@@ -23,12 +23,11 @@ from node.language.v2.expressions.scope import (
     ExpressionError,
     ExpressionScope,
     emulate_release_0_1,
-    emulate_release_0_2,
     keeping_parsed_json,
     tolerating_mistakes,
 )
 from node.language.values import Value
-from node.schema.feature_levels import EXPRESSIONS_0_2_LEVEL, EXPRESSIONS_0_3_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_24
 from node.values.encrypted_format import blank_opaque_values, is_opaque
 from node.values.exact_values import as_json, may_be_exact
 from node.values.references import ReferenceInvalid, fields_of, object_of
@@ -252,14 +251,10 @@ def compute_keys_or_shared(
 
     All such executions share the empty key, which is the strictest choice.
 
-    While the log is applied, `level` is the cluster feature level. Below 2, expression functions behave as in release
-    0.1.0, and below 3 as in 0.2.0. Below 21, the exact form of a Python value is read as it is. None
-    selects the current behaviour.
+    While the log is applied, `level` is the cluster feature level. At 1, expression functions behave as in release
+    0.1.0. Below 21, the exact form of a Python value is read as it is. None selects the current behaviour.
     """
-    token, token_0_2 = (
-        emulate_release_0_1.set(level is not None and level < EXPRESSIONS_0_2_LEVEL),
-        emulate_release_0_2.set(level is not None and level < EXPRESSIONS_0_3_LEVEL),
-    )
+    token = emulate_release_0_1.set(level == LEVEL_0_1)
     try:
         with tolerating_mistakes():
             return compute_policy_keys(expressions, context, tenant, execution_id, level=level)
@@ -267,4 +262,3 @@ def compute_keys_or_shared(
         return [""] * len(expressions)
     finally:
         emulate_release_0_1.reset(token)
-        emulate_release_0_2.reset(token_0_2)

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from node.errors import ThaiyyalError
 from node.language.messages import StepError
-from node.schema.feature_levels import LEVEL_0_24, UNANNOUNCED_LEVEL
+from node.schema.feature_levels import LEVEL_0_24, SERVED_LEVEL_MIN
 from node.system.beat import next_beat
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import (
@@ -181,7 +181,7 @@ class WorkerAgent:
         self.session: Final = f"{rng.getrandbits(64):016x}"
         self.term = 0
         self.leader_id: str | None = None
-        self.cluster_level = UNANNOUNCED_LEVEL  # the highest feature level that a leader has announced
+        self.cluster_level = SERVED_LEVEL_MIN  # the highest feature level that a leader has announced
         self._epoch = 0
         self._accepted = False
         self._welcomed = False  # in this epoch

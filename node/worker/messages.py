@@ -44,14 +44,14 @@ TaskKey = tuple[str, int, tuple[int, ...], int]
 
 
 class TaskKeys(Struct, frozen=True, array_like=True):
-    """The key material of an execution with classified values. Requires feature level 8."""
+    """The key material of an execution with classified values."""
 
     row: bytes  # the execution's key row; b"" if it is about to get one
     seeds: dict[bytes, bytes]  # by key row, without the erased ones
     classes: tuple[str, ...] = ()  # as recorded in its key row
     hosts: tuple[str, ...] = ()
     steps: dict[str, tuple[str, ...]] = {}
-    marks: WorkflowClassification | None = None  # for a `restart` step; requires feature level 20
+    marks: WorkflowClassification | None = None  # for a `restart` step
 
     def __repr__(self) -> str:
         return f"TaskKeys({self.row.hex()})"

@@ -18,8 +18,6 @@ from __future__ import annotations
 
 import gc
 
-from node.schema.feature_levels import EXTENDED_VALUES_LEVEL, LONG_LOOPS_LEVEL
-
 if __name__ == "__main__":
     gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
 
@@ -43,7 +41,6 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from node.authorization.caller import DEFAULT_TENANT
-from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult, Usage
 from node.language.packages.steps import step_types_of
 from node.language.steps.base import Services, Settings
@@ -412,7 +409,6 @@ class RunnerRuntime:
         words = self._words
         cpu_time_ns = time.process_time_ns if attempt.kind.python_steps else time.thread_time_ns
         current_attempt.set(attempt)
-        use_legacy_encoding.set(attempt.task.level < EXTENDED_VALUES_LEVEL)
         cpu_before = cpu_time_ns()
         started_ns = time.monotonic_ns()
         words[CPU_STARTED_NS] = started_ns
@@ -504,7 +500,7 @@ class RunnerRuntime:
         outcome = msgspec.structs.replace(outcome, error=error, usage=usage)
         encoded = _encode(outcome)
         limit = self._settings.result_bytes_max
-        if outcome.spawn is not None and attempt.task.level >= LONG_LOOPS_LEVEL:
+        if outcome.spawn is not None:
             limit = self._settings.loop_bytes_max
         if len(encoded) > limit:
             encoded = _encode(too_large_result(attempt, outcome, len(encoded), limit))

@@ -23,7 +23,7 @@ import msgspec
 from msgspec import Struct
 
 from node.identity.node_roles import NodeRole, may_send
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import LEVEL_0_1
 from node.schema.resource_offer import ResourceOffer
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
@@ -46,8 +46,8 @@ class WorkerInfo(Struct, frozen=True, array_like=True, kw_only=True):
     slots: int
     queues: list[str] | None = None  # None: every queue
     labels: dict[str, str] = {}
-    level: int = BASE_LEVEL  # the highest feature level that it supports
-    means: WorkerCapabilities | None = None  # not stored in the record; older releases omit it
+    level: int = LEVEL_0_1  # the highest feature level that it supports
+    means: WorkerCapabilities | None = None  # not stored in the record
     offer: ResourceOffer | None = None  # None: it takes no step with `resources`
 
 
@@ -60,7 +60,7 @@ class Lead(Struct, frozen=True, array_like=True, tag=1):
     term: int
     leader_id: str
     time: float  # cluster time
-    level: int = BASE_LEVEL  # feature level of the cluster
+    level: int = LEVEL_0_1  # feature level of the cluster
 
 
 class Welcome(Struct, frozen=True, array_like=True, tag=2):
@@ -108,7 +108,7 @@ class HeartbeatTaken(Struct, frozen=True, array_like=True, tag=7):
     epoch: int
     echo: float  # Heartbeat.sent_at
     time: float  # cluster time
-    level: int = BASE_LEVEL  # feature level of the cluster
+    level: int = LEVEL_0_1  # feature level of the cluster
     vault: int = 0  # as in `Tasks`, for attempts that are already running
     rests: bool = False  # The cluster is idle, so a worker without tasks may use `rest_heartbeat_s`.
 
@@ -116,33 +116,30 @@ class HeartbeatTaken(Struct, frozen=True, array_like=True, tag=7):
 class GiveBack(Struct, frozen=True, array_like=True, tag=8):
     """Tells a worker to return the attempts that have not started, and to let the others finish.
 
-    The leader sends it when the worker leaves (from feature level 14), and for the writes of an ending execution.
+    The leader sends it when the worker leaves, and for the writes of an ending execution.
     """
 
     term: int
     attempts: list[TaskKey]
-    cancelled: bool = False  # Running steps see `ctx.cancelled`. Release 0.22.0 ignores this field.
+    cancelled: bool = False  # Running steps see `ctx.cancelled`.
 
 
 class GiveUp(Struct, frozen=True, array_like=True, tag=9):
-    """Tells a leaving worker to stop reassigned attempts without harming others. Requires feature level 14."""
+    """Tells a leaving worker to stop reassigned attempts without harming others."""
 
     term: int
     attempts: list[TaskKey]
 
 
 class HeartbeatTakenFar(HeartbeatTaken, frozen=True, array_like=True, tag=10):
-    """Acknowledges a heartbeat in a multi-region cluster. Requires feature level 19."""
+    """Acknowledges a heartbeat in a multi-region cluster."""
 
     # The lease extension, which every leader waits out (node/features/regions/scheduling/leases.py).
     longer_s: float = 0.0
 
 
 class Misplaced(Refusal, frozen=True, array_like=True, tag=11):
-    """Tells a node to exit because its declared location differs from the cluster's record.
-
-    Requires feature level 19.
-    """
+    """Tells a node to exit because its declared location differs from the cluster's record."""
 
 
 class Report(Struct, frozen=True, array_like=True, tag=20):

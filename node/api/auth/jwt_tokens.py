@@ -14,7 +14,6 @@ import asyncio
 import hashlib
 import logging
 import math
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
@@ -22,6 +21,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import jwt
 import msgspec
+from cachetools import LRUCache
 
 from node.api.auth.authentication import AuthenticatedIdentity, NoRoleAssigned, Unauthenticated, printable
 from node.api.auth.settings import AccessSettings, parse_grant
@@ -98,7 +98,7 @@ class JwtVerifier:
         self._fetched_at = self._tried_at = float("-inf")
         self._problem = ""  # why the last key fetch failed
         self._fetching = asyncio.Lock()
-        self._verified: OrderedDict[bytes, tuple[AuthenticatedIdentity, float]] = OrderedDict()
+        self._verified: LRUCache[bytes, tuple[AuthenticatedIdentity, float]] = LRUCache(VERIFIED_MAX)
 
     async def __call__(self, token: str) -> AuthenticatedIdentity:
         """Return the identity in a token.
@@ -113,8 +113,6 @@ class JwtVerifier:
         claims = await self.claims(token)
         identity = self._identity_of(claims)
         self._verified[digest] = (identity, float(claims["exp"]))
-        if len(self._verified) > VERIFIED_MAX:
-            self._verified.popitem(last=False)
         return identity
 
     async def claims(self, token: str) -> Mapping[str, Any]:

@@ -18,13 +18,13 @@ import hmac
 import logging
 import re
 import secrets
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping
 from itertools import product
 from typing import Annotated, Any, Final, NamedTuple, Protocol
 from urllib.parse import quote_plus, urlencode
 
 import msgspec
+from cachetools import TTLCache
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -82,7 +82,7 @@ DEVICE_CODE_S_MAX: Final = 3600.0
 _WRAPPED_CODE: Final = re.compile(r"thaiyyal1\.([\w-]*)\.([0-9]{1,12})\.(.+)", re.ASCII | re.DOTALL)
 """A device code with state: the PKCE verifier or nothing, the start time of a fresh login or 0, and the issuer's code.
 
-Nodes of release 0.22.0 cannot read this form, so a code without state is returned unchanged."""
+A code without state is returned unchanged."""
 _FORM_ERRORS: Final = ("invalid_request", "invalid_client")
 """Errors after which the issuer may accept the same request in another form."""
 _SECRET_FIELDS: Final = ("code", "code_verifier", "device_code", "refresh_token", "token")
@@ -135,10 +135,9 @@ class _Response(NamedTuple):
 
 
 class _Renewal:
-    """The cached result of using a refresh token. `at` is when the token was first presented."""
+    """The cached result of using a refresh token."""
 
-    def __init__(self, at: float) -> None:
-        self.at = at
+    def __init__(self) -> None:
         self.lock = asyncio.Lock()
         self.login: OidcLogin | None = None
 
@@ -168,7 +167,7 @@ class OidcClient:
         self._discovered_at = float("-inf")
         self._calls_in_flight = 0
         self._prefers_basic_auth = True
-        self._renewals: OrderedDict[bytes, _Renewal] = OrderedDict()
+        self._renewals: TTLCache[bytes, _Renewal] = TTLCache(RENEWALS_MAX, RENEWAL_CACHE_S, self._clock)
 
     # ---- the device flow --------------------------------------------------------------------------------------
 
@@ -283,15 +282,10 @@ class OidcClient:
         An issuer may accept each refresh token only once, but several browser tabs can send the same one together. The
         result is therefore cached briefly and shared.
         """
-        now = self._clock()
-        while self._renewals and next(iter(self._renewals.values())).at < now - RENEWAL_CACHE_S:
-            self._renewals.popitem(last=False)
         key = hashlib.sha256(refresh_token.encode()).digest()
         renewal = self._renewals.get(key)
         if renewal is None:
-            renewal = self._renewals[key] = _Renewal(now)
-            if len(self._renewals) > RENEWALS_MAX:
-                self._renewals.popitem(last=False)
+            renewal = self._renewals[key] = _Renewal()
         async with renewal.lock:
             if renewal.login is None:
                 login = await self._refresh(refresh_token)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
+
+from cachetools import LRUCache
 
 from node.errors import Overloaded
 
@@ -19,7 +20,9 @@ class CallerRateLimiter:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()  # caller -> (tokens left, time)
+        self._buckets: LRUCache[str, tuple[float, float]] = LRUCache(
+            CALLERS_MAX
+        )  # caller -> (tokens left, time)
 
     def take(self, who: str, per_s_max: float, *, limit: str) -> None:
         """Count one request, or raise `Overloaded` with the time until the next one is allowed."""
@@ -29,9 +32,6 @@ class CallerRateLimiter:
         left = min(left + (now - at) * per_s_max, full)
         allowed = left >= 1.0
         self._buckets[who] = (left - 1.0 if allowed else left, now)
-        self._buckets.move_to_end(who)
-        if len(self._buckets) > CALLERS_MAX:
-            self._buckets.popitem(last=False)
         if not allowed:
             raise Overloaded(
                 f"rate limit exceeded for {who}: more than {per_s_max:g} per second (limit: {limit})",

@@ -60,10 +60,4 @@ def workflow_reference_of(call: Call) -> tuple[str, VersionPin]:
         id, pin = split_name(name, version) if "@" in name else (workflow_id_of(call), pin)
     except ValueError as error:
         raise invalid_value("id", str(error)) from None
-    if isinstance(pin, str):
-        check_labels_supported(call)
     return id, pin
-
-
-def check_labels_supported(call: Call) -> None:
-    """Raise `Conflict` if the cluster's feature level is too low for labels."""

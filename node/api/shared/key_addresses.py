@@ -17,7 +17,6 @@ from node.authorization.caller import Caller, acting_as
 from node.authorization.permissions import Permission
 from node.cluster.payloads.queries import FindExecutionByKey
 from node.errors import NotFound
-from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.api.dependencies import ApiDependencies
@@ -32,7 +31,7 @@ async def find_by_address(node: ApiDependencies, caller: Caller, address: str, *
     With `signal`, a live execution that can receive this signal is preferred.
     """
     workflow, _, key = address.partition("/")
-    if not workflow or not key or node.level() < LEVEL_0_23:
+    if not workflow or not key:
         return ""
     if caller.permission == Permission.VIEW:  # Every caller has that permission, even for hidden workflows.
         caller = replace(caller, permission=Permission.READ.value)

@@ -22,8 +22,7 @@ from node.coordinator.engine import (
 from node.coordinator.leader.operations.approvals import ApprovalRequestView, read_approval_request
 from node.coordinator.leader.operations.signals import StepLocation
 from node.coordinator.state.cluster.tenant_homes import TenantHome
-from node.errors import Conflict, NotFound, OutcomeUnknown
-from node.schema.feature_levels import IDEMPOTENCY_KEYS_LEVEL
+from node.errors import NotFound
 from node.schema.pages import Page
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
@@ -68,7 +67,7 @@ class ListExecutions(Query[Page[ExecutionSummary]], frozen=True, kw_only=True):
     text: str | None = None
     since: float | None = None
     until: float | None = None
-    business_key: str = ""  # From feature level 20 on.
+    business_key: str = ""
 
     async def execute(self, leader: Coordinator) -> Page[ExecutionSummary]:
         return await leader.executions.page(
@@ -105,7 +104,7 @@ class GetWorkflow(Query[WorkflowView], frozen=True):
     allowed_callers = "any node"
     allows_local_read = True
     workflow_id: str
-    version: VersionPin = None  # a label requires feature level 10
+    version: VersionPin = None
 
     async def execute(self, leader: Coordinator) -> WorkflowView:
         return leader.workflows.get(self.workflow_id, self.version)
@@ -201,30 +200,16 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
         return ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
-        try:
-            return await leader.signals.send(
-                self.execution_id,
-                self.name,
-                self.payload,
-                key=self.key,
-                digest=self.request_digest,
-                at=self.at,
-            )
-        except Conflict as error:
-            if not in_doubt or leader.state.level >= IDEMPOTENCY_KEYS_LEVEL:  # the history has the key
-                raise
-            raise OutcomeUnknown(
-                f"{error.message}; it may have already received this signal, so check its history"
-            ) from None
+        return await leader.signals.send(
+            self.execution_id, self.name, self.payload, key=self.key, digest=self.request_digest, at=self.at
+        )
 
 
 class SendSignalToStep(SendSignal, frozen=True, tag=8):
     """Sends a signal to one step and loop path, which must be waiting for it now.
 
-    It has its own tag, because an older leader would ignore these fields and deliver the signal to another item.
-
-    From feature level 20, `step` may be empty. It is then the same as `SendSignal`, except that a leader of release
-    0.23.0 also checks that the signal cannot decide the wrong round of an approval.
+    With an empty `step`, it is the same as `SendSignal`, except that a leader of release 0.23.0
+    also checks that the signal cannot decide the wrong round of an approval.
     """
 
     step: str = ""

@@ -35,7 +35,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     history_complete: bool = False
     storage_full: bool = False
     wall: float = 0.0
-    """The Unix time on the node's clock, or 0.0 from an older release that does not report it."""
+    """The Unix time on the node's clock."""
     has_keys: bool = False
     """Whether the node's replica holds keys for classified data."""
     value_awaited_s: float | UnsetType = UNSET

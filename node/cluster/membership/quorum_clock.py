@@ -74,36 +74,34 @@ class QuorumClock:
     def now(self) -> float:
         """Return the agreed Unix time, or -inf while waiting for reports.
 
-        The time stands still instead of going back by up to `BACKWARD_TOLERANCE_S`. If no majority can be known,
-        because older releases report no clock or `CLOCKS_WAIT_S` has passed, the earliest known clock is used. That may
-        be this node's own.
+        The time stands still instead of going back by up to `BACKWARD_TOLERANCE_S`. If no majority is known after
+        `CLOCKS_WAIT_S`, the earliest known clock is used. That may be this node's own.
         """
         voters = self._voters() or (self._node_id,)
-        known, not_reporting = self._estimate_clocks(voters)
+        known = self._estimate_clocks(voters)
         now = majority_time(known.values(), len(voters))
         if now > NEVER:
             self._lacking_since = None
             if not now < self._latest <= now + BACKWARD_TOLERANCE_S:
                 self._latest = now
             return self._latest
-        if len(voters) - not_reporting >= majority(len(voters)) and not self._has_waited(known, voters):
+        if not self._has_waited(known, voters):
             return NEVER
         return min(known.values(), default=self._clock.wall())
 
     def ahead_s(self, node_id: str) -> float | None:
         """Return how far a node's clock is ahead of the agreed time, or None if either is unknown."""
-        wall = self._estimate_clocks([node_id])[0].get(node_id)
+        wall = self._estimate_clocks([node_id]).get(node_id)
         if wall is None:
             return None
         voters = self._voters()
-        now = majority_time(self._estimate_clocks(voters)[0].values(), len(voters))
+        now = majority_time(self._estimate_clocks(voters).values(), len(voters))
         return wall - now if now > NEVER else None
 
-    def _estimate_clocks(self, node_ids: Collection[str]) -> tuple[dict[str, float], int]:
-        """Return the estimated current time of each known clock, and the number of nodes that never report one."""
+    def _estimate_clocks(self, node_ids: Collection[str]) -> dict[str, float]:
+        """Return the estimated current time of each known clock."""
         now = self._clock.monotonic()
         known: dict[str, float] = {}
-        not_reporting = 0
         for node_id in node_ids:
             reported_at, facts = self._facts_registry.last(node_id)
             if node_id == self._node_id:
@@ -112,9 +110,7 @@ class QuorumClock:
                 continue
             elif 0.0 < facts.wall < float("inf"):
                 known[node_id] = facts.wall + now - reported_at
-            else:
-                not_reporting += 1
-        return known, not_reporting
+        return known
 
     def _has_waited(self, known: Collection[str], voters: Collection[str]) -> bool:
         """Return whether the wait for more reports has timed out."""

@@ -135,13 +135,6 @@ class PayloadEngine(ClusterEngine):
             others = [request for request in requests if not _has_copied_mask(request)]
             started = iter(await self.start(others, wait_s=wait_s) if others else [])
             return [_copied_mask() if _has_copied_mask(request) else next(started) for request in requests]
-        if self._crypto.has_older_members:
-            requests = [
-                msgspec.structs.replace(request, inputs=self._crypto.for_members(request.inputs))
-                if request.inputs is not None
-                else request
-                for request in requests
-            ]
         encryptors: dict[str, TenantEncryptor | None] = {}
         refused: dict[str, ThaiyyalError] = {}
         is_plain, has_slots = True, False
@@ -508,7 +501,6 @@ class PayloadEngine(ClusterEngine):
         """
         if (caller := current_caller()) is not None and caller.role and ENCODED_MASK in value:
             raise _copied_mask()
-        value = self._crypto.for_members(value)
         encryptor = class_encryptor or await self._crypto.encryptor_for_new(tenant)
         if not is_big:
             return value if encryptor is None else encryptor.encrypt(value)
@@ -558,7 +550,7 @@ class PayloadEngine(ClusterEngine):
         if isinstance(request, Mutation):  # else it is a dry run
             await self._transform.register_values(entry, list(results.values()))
         fork = msgspec.structs.replace(fork, results=stored_results, digest=digest)
-        given = None if inputs is None else self._crypto.for_members(inputs)
+        given = inputs
         inputs = None if given is None else await self._resolve_uploads(given, tenant)
         if entry is not None:
             classification = WorkflowClassification() if inputs is None else entry.classification

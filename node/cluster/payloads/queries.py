@@ -1,4 +1,4 @@
-"""The leader requests with which a node learns how to encrypt incoming values. They require feature level 8.
+"""The leader requests with which a node learns how to encrypt incoming values.
 
 A node without the privacy feature also sends them, so that it refuses a classified value before storing it.
 """
@@ -71,7 +71,7 @@ class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2
 
 
 class FindExecutionByKey(Query[str], frozen=True):
-    """Returns the ID of the execution that a business key names, or "". It needs feature level 20."""
+    """Returns the ID of the execution that a business key names, or ""."""
 
     method = "engine.by_key"
     allowed_callers = "any node"
@@ -85,7 +85,7 @@ class FindExecutionByKey(Query[str], frozen=True):
 
 
 class GetSignalClassification(Query[tuple[InboundEncryption | None, list[str] | None]], frozen=True, tag=510):
-    """Returns how to encrypt a signal by key. It needs feature level 20, and raises `NotFound`.
+    """Returns how to encrypt a signal by key. Raises `NotFound`.
 
     The response has the keys of the receiver, or if there is none, the steps that would receive the signal in a new
     execution.

@@ -23,9 +23,8 @@ from node.coordinator.engine import StepView
 from node.coordinator.run.value_protection import UNSUPPORTED
 from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.feature_levels import LEVEL
-from node.errors import Conflict, Forbidden, RequestInvalid, Unavailable
-from node.language.codec import CodecError, to_legacy_encoding
-from node.schema.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL, LEVEL_0_24
+from node.errors import Conflict, Forbidden, Unavailable
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import (
     CLASSIFIED_TOKEN_PREFIX,
@@ -77,20 +76,6 @@ class ValueCrypto:
         Otherwise it leaves them to the leader. Every node checks the values that it stores before the leader sees them.
         """
 
-    @property
-    def has_older_members(self) -> bool:
-        """Whether incoming values must be readable by release 0.1.0."""
-        return self._level() < EXTENDED_VALUES_LEVEL
-
-    def for_members(self, value: bytes) -> bytes:
-        """Re-encode a value if necessary, so that all members can read it. Raises `RequestInvalid`."""
-        if not self.has_older_members:
-            return value
-        try:
-            return to_legacy_encoding(value)
-        except CodecError as error:
-            raise RequestInvalid(f"the value cannot be stored: {error}", status=400) from None
-
     async def encryptor_for_new(self, tenant: str | None = None) -> TenantEncryptor | None:
         """Return the encryptor for incoming values, or None if the tenant has none. Raises `KeyMissing` or
         `Unavailable`.
@@ -109,7 +94,7 @@ class ValueCrypto:
 
         With `or_unheard`, allow for a first classification that this node has not seen yet.
         """
-        return self._vault.has_class_key(tenant) or (or_unheard and self._level() >= CLASSIFICATION_LEVEL)
+        return or_unheard or self._vault.has_class_key(tenant)
 
     async def class_key(self, tenant: str) -> bytes:
         """See `VaultManager.ready_class_key`. Raises `Conflict` if no feature protects classified values."""

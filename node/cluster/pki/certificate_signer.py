@@ -24,7 +24,7 @@ from node.coordinator.state.cluster.trust import Trust
 from node.errors import NotFound, RequestInvalid, ThaiyyalError, Unavailable
 from node.identity.authority import CERTIFICATE_DAYS, CertificateAuthority, hosts_of, key_hash
 from node.identity.identity import NodeIdentity, load_ca_key
-from node.identity.join_messages import WITNESS_TOO_EARLY, JoinAdmission, JoinRequest
+from node.identity.join_messages import JoinAdmission, JoinRequest
 from node.identity.manager import IdentityManager
 from node.identity.sites import site_of
 from node.system.beat import until_beat
@@ -136,12 +136,7 @@ class CertificateSigner:
             _Admission(admission.token_hash, admission.key_hash, admission.request)
         )
         method = ADMIT_WITNESS if site_of(admission.request.labels).is_witness else ADMIT
-        try:
-            await self._calls.call(await self._watch.wait(_TIMEOUT_S), method, payload, timeout_s=_TIMEOUT_S)
-        except RequestInvalid as error:
-            if method == ADMIT_WITNESS and error.detail_code == "role_forbidden":
-                raise witness_too_early() from error
-            raise
+        await self._calls.call(await self._watch.wait(_TIMEOUT_S), method, payload, timeout_s=_TIMEOUT_S)
 
     async def sign(self, csr: bytes, node_id: str) -> bytes:
         """Request a certificate for an admitted node from the leader."""
@@ -263,11 +258,6 @@ class CertificateSigner:
                 f"this node cannot store the CA key, so it cannot sign certificates: {error.strerror or error}"
             ) from error
         self._stored.add(authority.ca_cert)
-
-
-def witness_too_early() -> RequestInvalid:
-    """Return the error for a witness that joins while some members run an older release."""
-    return RequestInvalid(WITNESS_TOO_EARLY, code="witness_too_early", status=409)
 
 
 def decode_admission(payload: bytes) -> tuple[bytes, ClusterMember]:

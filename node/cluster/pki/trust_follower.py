@@ -47,8 +47,6 @@ HOLD_S: Final = 10.0
 PATIENCE_S: Final = 3.0
 """The time to wait for a leader. After two failures, the remembered peer addresses are tried."""
 PAUSE_S: Final = 0.5
-SERVICE_NAME_RETRY_S: Final = 600.0
-"""The delay before renewing again after an older leader issued a certificate without the service name."""
 _PEERS_TRIED_MAX: Final = 8
 _PEER_TIMEOUT_S: Final = 2.0
 
@@ -206,8 +204,6 @@ class TrustFollower:
             )
             return
         self._renew_not_before = None
-        if lacks_service_name(read_certificate(renewed)):
-            self._renew_not_before = datetime.fromtimestamp(now.timestamp() + SERVICE_NAME_RETRY_S, UTC)
         log.info(
             "the node's certificate was renewed",
             extra={

@@ -110,9 +110,7 @@ from node.coordinator.engine import (
     ReplicaFreshness,
     StartRequest,
 )
-from node.coordinator.state.feature_levels import LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable, WrongPartition
-from node.schema.feature_levels import GRAPHQL_LEVEL
 from thaiyyal._backoff import backoff_s
 
 _RETRYABLE: Final = (NotLeader, Unavailable, OutcomeUnknown)
@@ -235,12 +233,10 @@ class ClusterEngine:
         settings: ForwardSettings | None = None,
         rng: random.Random | None = None,
         wall: Callable[[], float] = time.time,
-        level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
         """Create the engine. `local` is None on nodes without a replica.
 
-        The node's own `EngineServer` must be registered with `calls`. `level` returns the cluster feature level that
-        this node knows.
+        The node's own `EngineServer` must be registered with `calls`.
         """
         self._node_id = node_id
         self._local = local
@@ -249,7 +245,6 @@ class ClusterEngine:
         self.settings = settings or ForwardSettings()
         self.rng = rng or random.SystemRandom()
         self._wall = wall
-        self._level = level
         self.loop = asyncio.get_running_loop()
         self._in_flight: dict[asyncio.Timeout, _Target] = {}
         self.arrivals: StartCounter | None = None
@@ -565,8 +560,8 @@ class ClusterEngine:
         return wire.decode_view(await self._await_read(self._forward(wire.GET, payload, tries)))
 
     async def together[T](self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
-        """See `Engine`. If the leader runs an older release, the reads are sent individually."""
-        return await run_batched(works, self._read_many if self._level() >= GRAPHQL_LEVEL else None)
+        """See `Engine`."""
+        return await run_batched(works, self._read_many)
 
     async def _read_many(self, reads: list[tuple[Caller | None, list[BatchedRead]]]) -> list[BatchedResult]:
         payload = wire.encode(wire.BatchReadCall(reads))

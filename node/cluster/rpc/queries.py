@@ -40,7 +40,7 @@ import msgspec
 from msgspec import Struct
 
 from node.identity.node_roles import rule_of
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import SERVED_LEVEL_MIN
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -85,7 +85,7 @@ class Mutation[A](Struct, frozen=True, array_like=True):
 
     method: ClassVar[str] = COMMAND
     allowed_callers: ClassVar[Literal["voters", "any node"]] = "voters"
-    feature_level: ClassVar[int] = BASE_LEVEL
+    feature_level: ClassVar[int] = SERVED_LEVEL_MIN
     """The required cluster feature level, for a mutation whose tag has no command that declares one."""
     is_remembered: ClassVar[bool] = True
     """Whether a duplicate gets the first response. If not, it is executed again and the state must detect it."""

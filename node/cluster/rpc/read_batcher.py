@@ -34,12 +34,9 @@ _current_batcher: ContextVar[_ReadBatcher | None] = ContextVar("thaiyyal_togethe
 
 
 async def run_batched[T](
-    works: Sequence[Callable[[], Coroutine[Any, Any, T]]], read_many: ReadMany | None
+    works: Sequence[Callable[[], Coroutine[Any, Any, T]]], read_many: ReadMany
 ) -> list[T]:
-    """Run each function in its own task and return the results in order, or raise the first one's error.
-
-    Without `read_many`, the reads are not batched.
-    """
+    """Run each function in its own task and return the results in order, or raise the first one's error."""
     return await _ReadBatcher(read_many).run(works)
 
 
@@ -69,7 +66,7 @@ async def read_in_batch(method: str, payload: bytes) -> bytes | None:
 class _ReadBatcher:
     """Runs the tasks of one batch and collects their reads."""
 
-    def __init__(self, read_many: ReadMany | None) -> None:
+    def __init__(self, read_many: ReadMany) -> None:
         self._read_many = read_many
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._turns: deque[Callable[[], None]] = deque()
@@ -79,7 +76,7 @@ class _ReadBatcher:
         self._changed = asyncio.Event()
 
     def can_defer(self, task: asyncio.Task[Any] | None) -> bool:
-        return self._read_many is not None and task in self._tasks
+        return task in self._tasks
 
     def defer(self, read: BatchedRead) -> asyncio.Future[BatchedResult]:
         result: asyncio.Future[BatchedResult] = asyncio.get_running_loop().create_future()

@@ -9,14 +9,12 @@ from typing import Final
 import msgspec
 
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.pki.certificate_signer import ADMIT, ADMIT_WITNESS, decode_admission, witness_too_early
+from node.cluster.pki.certificate_signer import ADMIT, ADMIT_WITNESS, decode_admission
 from node.coordinator.change_feed import FeedPiece
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.feature_levels import level_support
 from node.coordinator.state.store.history_copy import join_chunks
 from node.errors import ThaiyyalError, Unavailable
 from node.peers.rpc import PeerRpc
-from node.schema.feature_levels import REGIONS_LEVEL
 
 PLAN: Final = "plan"
 HISTORY_PAGE: Final = "history.page"
@@ -46,7 +44,7 @@ class ReplicaCalls:
         self._voters = voters
         calls.serve(PLAN, self._on_plan)
         calls.serve(ADMIT, self._on_admit)
-        calls.serve(ADMIT_WITNESS, self._on_admit_witness)
+        calls.serve(ADMIT_WITNESS, self._on_admit)
         calls.serve(CHANGES, self._on_changes)
         coordinator.fetch_changes = self._fetch_changes
         calls.serve_stream(HISTORY_PAGE, coordinator.history_transfer.stream_page)
@@ -60,12 +58,6 @@ class ReplicaCalls:
         token_hash, member = decode_admission(payload)
         await self._coordinator.cluster.admit(token_hash, member)
         return b""
-
-    async def _on_admit_witness(self, caller: str, payload: bytes) -> bytes:
-        await self._coordinator.commands.read_barrier()
-        if level_support(self._coordinator.cluster.members()).reachable < REGIONS_LEVEL:
-            raise witness_too_early()
-        return await self._on_admit(caller, payload)
 
     async def _on_changes(self, caller: str, payload: bytes) -> bytes:
         after, up_to = msgspec.msgpack.decode(payload, type=tuple[int, int])

@@ -103,7 +103,7 @@ class GetCall(Struct, frozen=True, array_like=True):
 
 
 class BatchReadCall(Struct, frozen=True, array_like=True):
-    """A batch of non-waiting reads, as (method, request) pairs grouped by caller. Requires feature level 12.
+    """A batch of non-waiting reads, as (method, request) pairs grouped by caller.
 
     Each read gets a response, an error, or None if it must be sent individually. See `Engine.together`.
     """
@@ -128,9 +128,7 @@ class CommandCall[C](Struct, frozen=True, array_like=True):
 
 
 class IndexedCall(Struct, frozen=True, array_like=True):
-    """Wraps an engine call to also get the leader's applied index. Multi-region clusters use it from
-    feature level 19.
-    """
+    """Wraps an engine call to also get the leader's applied index. Multi-region clusters use it."""
 
     method: str
     payload: bytes

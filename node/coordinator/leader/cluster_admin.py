@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from node.authorization.caller import Caller
+from node.authorization.caller import Caller, resolve_actor
 from node.authorization.tenants import key_of, name_of, own_tenant
 from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.command_log import CommandLog
@@ -26,7 +26,7 @@ from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.feature_levels import level_support
 from node.coordinator.state.resources.vault import RowKind
 from node.errors import RequestInvalid
-from node.schema.feature_levels import CLASSIFICATION_LEVEL, COST_LEVEL
+from node.schema.feature_levels import SERVED_LEVEL_MIN
 
 TOKEN_SECRET_BYTES: Final = 20  # 160 bits: unguessable, but short enough to type.
 
@@ -99,13 +99,12 @@ class ClusterAdmin:
     ) -> ClusterMember:
         """Start or stop draining a member, which gets no new work while it drains. Raises NotFound.
 
-        `within_s` is the time until the node leaves. If the cluster feature level does not support that, the member
-        drains without a `gone_by`, because a rejection would not keep the node from leaving.
+        `within_s` is the time until the node leaves.
         """
         command: c.Command = c.DrainMember(id, on)
         if on and keeps_vote:
             command = DrainMemberKeepingVote(id, within_s)
-        elif on and within_s is not None and self._replica.state.level >= COST_LEVEL:
+        elif on and within_s is not None:
             command = c.DrainMemberWithin(id, within_s)
         member: ClusterMember = await self._commands.propose(command)
         return member
@@ -114,7 +113,7 @@ class ClusterAdmin:
         self, id: str, on: bool = True, *, by: str = "", reason: str = ""
     ) -> ClusterMember:
         """Pause or resume a member. A paused member stays in the cluster but gets no new work. Raises NotFound."""
-        by, claimed_by = self._commands.caller_names(by)
+        by, claimed_by = resolve_actor(by)
         command = c.PauseMember(id, on, by, reason, claimed_by)
         member: ClusterMember = await self._commands.propose(
             command, size=len(by) + len(claimed_by) + len(reason)
@@ -155,6 +154,25 @@ class ClusterAdmin:
         recent = sorted(((when, id) for id, when in removed.items() if when > at), reverse=True)
         return [id for _, id in recent[:count_max]]
 
+    def commands_before_leading(self) -> list[c.Command]:
+        """Return the commands that bring the state to a feature level that this version can serve, if it is lower.
+
+        A new cluster starts at the current level. Members of releases before the last one cannot connect, so they are
+        recorded with the last release's level, and hold the cluster at that level until they are upgraded or removed.
+        """
+        state = self._replica.state
+        members = state.membership.members.values()
+        if state.level >= SERVED_LEVEL_MIN:
+            return []
+        commands: list[c.Command] = []
+        for member in members:
+            if member.level < SERVED_LEVEL_MIN:
+                commands.append(c.MemberUp.of(member, level=SERVED_LEVEL_MIN))
+                if not member.up:
+                    commands.append(c.MemberDown(member.id))
+        level = SERVED_LEVEL_MIN if members else min(self._settings.feature_level, self.level_max())
+        return [*commands, c.RaiseLevel(level)]
+
     async def raise_level(self) -> bool:
         """Raise the feature level to the highest that all members support, and return whether it changed."""
         state = self._replica.state
@@ -185,8 +203,6 @@ class ClusterAdmin:
         self, tenant: str, kind: RowKind, name: str, value: bytes, *, instead_of: bytes | None
     ) -> None:
         """Store an encrypted data key or secret (see `VaultTable.put`). Raises Conflict or Overloaded."""
-        if kind == "classes":
-            self._commands.check_level(CLASSIFICATION_LEVEL)
         command = c.PutVaultRow(tenant, kind, name, value, instead_of)
         await self._commands.propose(command, size=len(value) + len(instead_of or b"") + len(name))
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Any, Final, Protocol
 
-from node.authorization.caller import ANY_EPOCH, Caller, current_caller, resolve_actor
+from node.authorization.caller import ANY_EPOCH, Caller, current_caller
 from node.coordinator.leader.pending_call import PendingCall, refusal_error
 from node.coordinator.leader.proposer import ProposalLog, Proposer, to_client_error
 from node.coordinator.replica import Replica
@@ -17,7 +17,7 @@ from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.feature_levels import level_not_reached_error
 from node.coordinator.state.state import State
 from node.errors import Conflict, ThaiyyalError, Unavailable
-from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL
+from node.schema.feature_levels import SERVED_LEVEL_MIN
 from raft.errors import RaftError
 
 SHARED_DATA_TEXT: Final = (
@@ -86,11 +86,6 @@ class CommandLog:
         """Raise Conflict or Unavailable if, as far as this node knows, the cluster is below this feature level."""
         check_level(self._replica.state, required)
 
-    def caller_names(self, claimed: str) -> tuple[str, str]:
-        """Return a command's (`by`, `claimed_by`): the caller's login, and the name that they claim."""
-        by, claimed = resolve_actor(claimed)
-        return by, claimed if self._replica.state.level >= EXTENDED_FIELDS_LEVEL else ""
-
     async def read_barrier(self, *, stale: bool = False) -> None:
         """Wait until reads reflect all acknowledged writes, unless `stale` is set. Raises NotLeader or Unavailable."""
         if not stale:
@@ -116,5 +111,5 @@ class CommandLog:
 
 def check_level(state: State, required: int) -> None:
     """Raise Conflict or Unavailable if the state is below this cluster feature level."""
-    if required > state.level:
+    if required > max(state.level, SERVED_LEVEL_MIN):  # The next leader raises a lower level first.
         raise level_not_reached_error(required, state.membership.members.values())

@@ -13,7 +13,6 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX, PayloadView
 from node.coordinator.state.retention_rules import unretained_payloads
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.references import HASH_BYTES, PayloadManifest
 
 _PAYLOAD_SCAN_SLICE: Final = 20_000  # Unreferenced payloads checked at once, in about 3 ms.
@@ -62,9 +61,7 @@ class PayloadPins:
         after = self._cursor if self._cursor < len(table.idle) else 0
         self._cursor = after + _PAYLOAD_SCAN_SLICE
         # Until an upgrade is complete, the replicated retention period can be shorter than that of the history.
-        state, delay_s = self._replica.state, 0.0
-        if state.level >= LEVEL_0_23:
-            delay_s = max(0.0, self._history_keep_s - state.limits.payloads.history_keep_s)
+        delay_s = max(0.0, self._history_keep_s - self._replica.state.limits.payloads.history_keep_s)
         expired = table.expired(self._cluster_clock.now() - delay_s, after=after, count=_PAYLOAD_SCAN_SLICE)
         names = list(islice(unretained_payloads(self._replica.state, expired), DROPPED_PER_COMMAND_MAX))
         if names:

@@ -12,8 +12,8 @@ from node.coordinator.state.cost.usage import add_usage, decode_usage, encode_us
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import size_of
+from node.coordinator.state.old_levels import level_1
 from node.language.messages import AttemptOccupancy, Usage
-from node.schema.feature_levels import COST_LEVEL
 
 _NOTHING: Final = Usage()
 
@@ -36,7 +36,7 @@ def record_usage(
     limits = state.limits.usage
     if usage is not None:
         state.usage.add(t.now, x.tenant, x.workflow_id, usage, limits, is_first=not x.started_at)
-    if held_us and state.level >= COST_LEVEL:
+    if held_us and not level_1.applies(state):
         member = state.membership.members.get(attempt.node or "")
         kind = kind_of(member.labels) if member is not None and member.labels else ""
         if kind or t.recorder.answers:

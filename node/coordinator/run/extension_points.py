@@ -80,7 +80,6 @@ class AttemptPause(Extension, ABC):
 
     wait_kind: ClassVar[str]
     stage: ClassVar[Stage]
-    feature_level: ClassVar[int]
 
     @abstractmethod
     def report_problem(self, program: Program, attempt: Attempt, wait: Wait) -> str | None:
@@ -173,9 +172,7 @@ class TimerOwner(Extension, ABC):
 
 
 class MemberAdmission(Extension, ABC):
-    """Refuses nodes that join the cluster or report to its leader, from `feature_level` on."""
-
-    feature_level: ClassVar[int]
+    """Refuses nodes that join the cluster or report to its leader."""
 
     @abstractmethod
     def check_member(self, state: State, member: ClusterMember) -> None:

@@ -1,7 +1,7 @@
 """The base classes of commands, and the batches in which commands enter the Raft log.
 
     class PutNote(Command, frozen=True, tag=200):
-        feature_level = 4
+        feature_level = LEVEL_0_24
         tenant: str
         name: str
         text: Value
@@ -27,7 +27,7 @@ import msgspec
 from msgspec import Struct
 
 from node.authorization.caller import LoggedCaller
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import SERVED_LEVEL_MIN
 
 
 class AuditDescription(NamedTuple):
@@ -58,7 +58,7 @@ class Command(Struct, frozen=True, array_like=True):
     `apply` must be deterministic: it uses only the state, the `ApplyContext` and the command.
     """
 
-    feature_level: ClassVar[int] = BASE_LEVEL
+    feature_level: ClassVar[int] = SERVED_LEVEL_MIN
     """The feature level that introduces the command. The command is rejected until every member supports it."""
     tenant_from: ClassVar[TenantSource | None] = None
     """Leads to the tenant that the command changes, unless a field `tenant`, `workflow` or `workflow_id` does."""

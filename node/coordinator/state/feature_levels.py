@@ -18,14 +18,14 @@ from typing import Final, NamedTuple
 
 from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, ThaiyyalError, Unavailable
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_22
 
 LEVEL: Final = 21
-"""The highest feature level that any field or rule requires. node/schema/feature_levels.py describes each level."""
+"""The highest feature level that any field or rule requires."""
 
 
 class LevelUnknown(ThaiyyalError):
-    """Raised when the cluster's feature level is higher than this version supports. Nothing was changed."""
+    """Raised when this version does not support the cluster's feature level. Nothing was changed."""
 
     code = "level_unknown"
     definite = True
@@ -51,9 +51,9 @@ class LevelSupport(NamedTuple):
 def level_support(members: Iterable[ClusterMember]) -> LevelSupport:
     """Return the level that all members support and the highest that any supports. Both are 1 without members."""
     levels = {member.id: member.level for member in members}
-    highest = max(levels.values(), default=BASE_LEVEL)
+    highest = max(levels.values(), default=LEVEL_0_1)
     behind = tuple(sorted(id for id, level in levels.items() if level < highest))
-    return LevelSupport(min(levels.values(), default=BASE_LEVEL), highest, behind)
+    return LevelSupport(min(levels.values(), default=LEVEL_0_1), highest, behind)
 
 
 def level_not_reached_error(level: int, members: Iterable[ClusterMember]) -> ThaiyyalError:
@@ -69,7 +69,12 @@ def level_not_reached_error(level: int, members: Iterable[ClusterMember]) -> Tha
 
 
 def check_level_supported(level: int, own: int = LEVEL) -> None:
-    """Raise `LevelUnknown` if the cluster's `level` is above `own`, the highest that this version supports."""
+    """Raise `LevelUnknown` if the cluster's `level` was never released, or is above `own`, the highest supported."""
+    if LEVEL_0_1 < level < LEVEL_0_22:
+        raise LevelUnknown(
+            f"the data has feature level {level}, which only development versions wrote: run release 0.23.0 on all "
+            "nodes until `thaiyyal-node status` shows feature level 20, stop them, and then upgrade"
+        )
     if level > own:
         raise LevelUnknown(
             f"the cluster has feature level {level}, and this version supports levels up to {own}: start the version "

@@ -30,8 +30,8 @@ from node.coordinator.state.executions.scopes import (
 from node.coordinator.state.executions.sleep import SleepGroup, group_of, is_only_waiting, timers_of
 from node.coordinator.state.flow_control.breakers import ParkedAttempt
 from node.coordinator.state.flow_control.slots import SlotIndex
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import ExecutionIndex, State, executions_without_next_step, index_all_slots
-from node.schema.feature_levels import LEVEL_0_23
 
 
 def check_invariants(state: State) -> None:
@@ -134,7 +134,7 @@ def _check_children(state: State, execution: Execution) -> None:
         for attempt in scope.attempts.values():
             if attempt.stage == Stage.CHILD:
                 child = state.executions.get(attempt.name or "")
-                if state.level >= LEVEL_0_23 and (
+                if not level_19.applies(state) and (
                     child is None or child.parent is None or child.parent.attempt != attempt.number
                 ):
                     links = execution.retry_state.children.values() if execution.retry_state else ()

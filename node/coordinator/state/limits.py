@@ -19,7 +19,7 @@ from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.resources.payloads import PayloadLimits
 from node.coordinator.state.resources.vault import VaultLimits
-from node.schema.feature_levels import CLASSIFICATION_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 
 class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):
@@ -174,12 +174,12 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
 
     def at_level(self, level: int) -> Limits:
         """Return the limits with the fields of higher feature levels reset, because older members would drop those."""
-        limits = self
-        if level < LEVEL_0_24:  # Older members would not extend the retention of the existing payloads.
-            limits = replace(
-                self,
-                payloads=replace(self.payloads, history_keep_s=PayloadLimits().history_keep_s),
-                worker_lease_s=WORKER_LEASE_S_MIN,
-                write_grace_s=Limits().write_grace_s,
-            )
-        return limits if level >= CLASSIFICATION_LEVEL else replace(limits, data=DataLimits())
+        if level >= LEVEL_0_24:
+            return self
+        return replace(
+            self,
+            # Older members would not extend the retention of the existing payloads.
+            payloads=replace(self.payloads, history_keep_s=PayloadLimits().history_keep_s),
+            worker_lease_s=WORKER_LEASE_S_MIN,
+            write_grace_s=Limits().write_grace_s,
+        )

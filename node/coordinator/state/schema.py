@@ -35,7 +35,7 @@ from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
 from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.state import DEFINITIONS, LEVEL, PAUSE, PAUSED_QUEUES, State
 from node.coordinator.state.tables import SingleRowTable, Table
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import SERVED_LEVEL_MIN
 
 Tables = Sequence[Table[Any] | SingleRowTable]
 
@@ -116,7 +116,7 @@ class Schema:
 
     def level_of(self, tag: int | str | None) -> int:
         """Return the feature level that introduces the command with this tag."""
-        return self._levels.get(tag, BASE_LEVEL)
+        return self._levels.get(tag, SERVED_LEVEL_MIN)
 
     def state(self) -> State:
         """Return an empty `State`."""

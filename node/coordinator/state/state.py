@@ -55,7 +55,7 @@ from node.coordinator.state.tables import (
     encode,
 )
 from node.language.messages import ControlPlan
-from node.schema.feature_levels import BASE_LEVEL, LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_23
 
 
 class StoredDefinition(Struct):
@@ -161,7 +161,7 @@ class State(TableOwner):
         self.pause: Rows[int, PauseInfo] = Rows()
         """Has the key 1 while the leader runs no task, timer or background work. From feature level 21 on."""
         self.limits: Limits = Limits()
-        self.level: int = BASE_LEVEL  # the cluster feature level; never decreases
+        self.level: int = LEVEL_0_1  # the cluster feature level; never decreases
         self._rules = rules_in_force(self.level, self.limits)
         # for the store; not part of what is compared between replicas
         self.changed: dict[int, Execution] = {}  # ended ones too

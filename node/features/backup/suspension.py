@@ -58,9 +58,7 @@ def suspension_commands(state: State, *, keep_tokens: bool, survivor: str = "") 
     commands = list[c.Command]()
     member = state.membership.members.get(survivor)
     if member is not None and member.level < LEVEL_0_24:  # It last ran an earlier release.
-        fields = {name: getattr(member, name) for name in c.MemberUp.__struct_fields__}
-        fields["level"] = LEVEL_0_24
-        commands.append(c.MemberUp(**fields))
+        commands.append(c.MemberUp.of(member, level=LEVEL_0_24))
     if state.level < LEVEL_0_24:
         commands.append(c.RaiseLevel(LEVEL_0_24))
     return [*commands, PauseAfterRestore(), *([] if keep_tokens else [SuspendAccess()])]

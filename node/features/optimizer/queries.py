@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.authorization.caller import DRY_RUN, NODE_SUBJECT, Caller, acting_as, current_caller
+from node.authorization.caller import DRY_RUN, NODE_SUBJECT, Caller, acting_as, current_caller, resolve_actor
 from node.authorization.tenants import key_of, name_of, own_tenant
 from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
 from node.coordinator.leader.pending_call import refusal_error
@@ -236,7 +236,7 @@ class DeclineSuggestion(Mutation[SuggestionsView], frozen=True, tag=432):
             key,
             self.key,
             self.number,
-            leader.commands.caller_names("")[0],
+            resolve_actor("")[0],
             self.reason[: lifecycle.TEXT_CHARS],
         )
         if self.key not in suggestions_row(leader.state, key).keys:

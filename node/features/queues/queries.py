@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.authorization.caller import resolve_actor
 from node.authorization.tenants import may_see
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.operations import (
@@ -81,7 +82,7 @@ class SetQueuePaused(Mutation[list[QueueView]], frozen=True, tag=31):
     reason: str = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> list[QueueView]:
-        by, claimed_by = leader.commands.caller_names(self.by)
+        by, claimed_by = resolve_actor(self.by)
         size = len(by) + len(claimed_by) + len(self.reason) + len(self.queue)
         try:
             await leader.commands.propose(
@@ -117,7 +118,7 @@ class ForceBreakerState(Mutation[list[BreakerView]], frozen=True, tag=60):
         name = leader.leader.breakers.name_for(self.id)
         if name is None or not may_see(name.tenant):
             raise NotFound(f"no circuit breaker {self.id} is open, forced or counting calls")
-        by, claimed_by = leader.commands.caller_names(self.by)
+        by, claimed_by = resolve_actor(self.by)
         command = c.ForceBreaker(
             name.tenant, name.step_type, name.destination, self.state, by, self.reason, claimed_by
         )

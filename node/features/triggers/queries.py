@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.authorization.caller import resolve_actor
 from node.authorization.permissions import Permission
 from node.authorization.tenants import key_of
 from node.cluster.rpc.queries import Mutation, Query
@@ -419,7 +420,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
             self.inputs or b"",
             0,
             0.0,
-            leader.commands.caller_names("")[0],
+            resolve_actor("")[0],
             body.workflow,
             tuple(body.after),
             body.tell or "",
@@ -542,7 +543,7 @@ class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
         key = self.tenant, self.name
         get_authorized_schedule(leader, key)
-        paused = PauseInfo(0.0, leader.commands.caller_names("")[0], self.reason) if self.pause else None
+        paused = PauseInfo(0.0, resolve_actor("")[0], self.reason) if self.pause else None
         for _ in range(_TRIES):
             before = await wait_until_caught_up(leader, key)
             if before is None:
@@ -565,7 +566,7 @@ class PutCalendar(Mutation[CalendarView], frozen=True, tag=129):
     if_revision: int | None = None
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> CalendarView:
-        by = leader.commands.caller_names("")[0]
+        by = resolve_actor("")[0]
         command = commands.PutCalendarCommand(self.tenant, self.name, self.definition, by, self.if_revision)
         await leader.commands.propose(command, size=len(self.definition))
         users = schedules_by_calendar(leader, self.tenant).get(self.name, [])

@@ -46,7 +46,7 @@ def read_classification(
     declared = tree.get("inputs")
     for name, spec in declared.items() if isinstance(declared, dict) else ():
         if isinstance(spec, dict) and "class" in spec:
-            reader.record_new_syntax(f"inputs.{name}.class")
+            reader.record_strict_tag(f"inputs.{name}.class")
             if (classes := reader.classes(f"inputs.{name}.class", spec["class"])) is not None:
                 inputs[name] = classes
     step_classes: dict[str, DataClassNames] = {}
@@ -64,7 +64,7 @@ def read_classification(
         [*inputs.values(), *step_classes.values(), PERSONAL if item_subjects else ()]
     ):
         step_classes = built_in_of(step_classes)
-    if reader.new_syntax_path:
+    if reader.has_strict_tags:
         problems += reader.problems
     return DeclaredClassification(
         subjects,
@@ -75,7 +75,6 @@ def read_classification(
         () if reader.has_definite_tags else tuple(reader.problems),
         reader.has_definite_tags or not step_classes,
         tuple(reader.problems) if reader.has_definite_tags else (),
-        reader.new_syntax_path,
         reader.custom_classes,
     )
 
@@ -95,7 +94,7 @@ def _item_subjects(reader: ClassificationReader, step: Step, given: Any) -> tupl
             )
         return ()
     if "subject" in data:
-        reader.record_new_syntax(f"nodes[{step.index}].data.subject")
+        reader.record_strict_tag(f"nodes[{step.index}].data.subject")
     if data.get("subject") is not None:
         if given is not None:
             reader.add_problem(path, "is also set in the step's data; remove one of the two")
@@ -134,7 +133,7 @@ class ClassificationReader:
         self.problems: list[ValidationIssue] = []
         self.paths: dict[str, None] = {}
         self.has_definite_tags = False
-        self.new_syntax_path = ""
+        self.has_strict_tags = False
         self.custom_classes: dict[str, str] = {}
 
     def add_problem(self, path: str, message: str) -> None:
@@ -144,10 +143,10 @@ class ClassificationReader:
         self.has_definite_tags = True
         self.paths[path] = None
 
-    def record_new_syntax(self, path: str) -> None:
-        """Record a tag at a location where releases below feature level 8 reject the key."""
+    def record_strict_tag(self, path: str) -> None:
+        """Record a tag at a location where no stored version can have editor data, so that its problems are errors."""
         self.record_definite_tag(path)
-        self.new_syntax_path = self.new_syntax_path or path
+        self.has_strict_tags = True
 
     def classes(self, path: str, given: Any) -> DataClassNames | None:
         """Parse a `class` value. Return () for `none`, and None if it is absent or invalid."""

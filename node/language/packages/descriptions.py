@@ -79,7 +79,7 @@ class PackageDescription(Struct, frozen=True, kw_only=True):
     steps: dict[str, StepTypeDescription] = {}
     connections: dict[str, ConnectionTypeDescription] = {}
     triggers: dict[str, TriggerTypeDescription] = {}
-    workflows: dict[str, WorkflowDescription] = {}  # Since feature level 20.
+    workflows: dict[str, WorkflowDescription] = {}
 
     @property
     def runnable(self) -> dict[str, StepTypeDescription]:

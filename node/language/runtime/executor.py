@@ -276,7 +276,7 @@ class _SegmentRun:
     def finished(self, error: StepError | None = None, failure: StepFailed | None = None) -> SegmentResult:
         state: bytes | None = None
         segment = self.segment
-        continues = segment.edges_out if error is None else segment.error_edges and self.task.level >= 7
+        continues = segment.edges_out if error is None else segment.error_edges
         if segment.shared_state and (continues or (error is None and self.plan.has_handlers)):
             state = self.state.encode()
         is_handled = segment.error_edges or self.plan.code_step is not None
@@ -302,7 +302,7 @@ class _SegmentRun:
         """
         step = self.plan.steps[self.segment.steps[-1]]
         has_run = step.index in self.timings if error is None else error.node == step.id
-        if not has_run or self.task.stops is not None or self.task.level < 18:
+        if not has_run or self.task.stops is not None:
             return None
         return Usage(input_hash=compute_input_digest(self.plan, step, self.state, self._services))
 
@@ -345,17 +345,15 @@ class _SegmentRun:
         return SegmentResult({}, (), self.task.state, {}, None, wait, problems=self.problems)
 
     def _spawn(self, step: StepPlan, request: Mapping[str, Value]) -> Spawn:
-        is_bare = self.task.level >= 3
         # Nodes of release 0.23.0 give every iteration of a `while_loop` the index 0.
         first = first_index_of(request) if self.task.level >= 21 else 0
-        outer = {} if is_bare else {"outer": self.state.loop}
         items = [
-            codec.encode({"item": item, "index": float(index), **outer})
+            codec.encode({"item": item, "index": float(index)})
             for index, item in enumerate(request["items"], first)
         ]
         carry = codec.encode(request["carry"])
         # A loop that carries a value restarts from its first iteration.
-        digest = b"" if request["carry"] is not None else _digest_of(items, is_bare=is_bare)
+        digest = b"" if request["carry"] is not None else _digest_of(items)
         return Spawn(
             step.index,
             items,
@@ -363,7 +361,7 @@ class _SegmentRun:
             request["tolerated_failures"],
             carry,
             digest,
-            is_bare,
+            True,
         )
 
 
@@ -394,18 +392,14 @@ def _renew_context(plan: Plan, state: RunState) -> None:
     state.context = {**state.context_consts, **state.context_vars}
 
 
-def _digest_of(items: Sequence[bytes], *, is_bare: bool) -> bytes:
+def _digest_of(items: Sequence[bytes]) -> bytes:
     """Return the digest of a loop's items.
 
-    Bare items are hashed in their format from before feature level 3, so a loop that failed at an older level can still
-    resume.
+    Items are hashed in the format of release 0.1.0, with an empty `outer`, because saved loops have such digests.
     """
     found = hashlib.sha256()
     for item in items:
-        if is_bare:
-            found.update((len(item) + len(_NO_OUTER)).to_bytes(8, "big") + b"\x83" + item[1:] + _NO_OUTER)
-        else:
-            found.update(len(item).to_bytes(8, "big") + item)
+        found.update((len(item) + len(_NO_OUTER)).to_bytes(8, "big") + b"\x83" + item[1:] + _NO_OUTER)
     return found.digest()
 
 

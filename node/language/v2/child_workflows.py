@@ -25,17 +25,6 @@ def static_child_target(data: Mapping[str, Any]) -> tuple[str, VersionPin] | Non
     return split_name(name, int(version) if type(version) is float else version)
 
 
-def version_label_paths(definition: Definition) -> Iterator[str]:
-    """Yield the paths of literal `@` suffixes and version labels, which releases without labels cannot start."""
-    for step in _sub_workflow_steps(definition):
-        data, path = step.raw or {}, f"nodes[{step.index}].data"
-        name, version = str(data["workflow_id"]), data.get("version")
-        if "@" in name.partition("{{")[0] + name.rpartition("}}")[2]:
-            yield f"{path}.workflow_id"
-        elif type(version) is str and not has_template(version):
-            yield f"{path}.version"
-
-
 def check_child_names(definition: Definition) -> Iterator[ValidationIssue]:
     """Warn about invalid child workflow names. They load, but make the step fail."""
     for step in _sub_workflow_steps(definition):

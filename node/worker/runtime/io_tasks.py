@@ -17,10 +17,8 @@ from itertools import groupby
 from types import FrameType
 from typing import Any, Final
 
-from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult
 from node.language.v2.steps.code import has_session
-from node.schema.feature_levels import EXTENDED_VALUES_LEVEL
 from node.worker.messages import ToStop
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt
@@ -156,7 +154,6 @@ class IoTasks:
             words[LOOP_POLLED_NS] = started_ns
             self._loop.call_later(_CHECK_INTERVAL_S, self._check_limits, context=Context())
         current_attempt.set(attempt)
-        use_legacy_encoding.set(attempt.task.level < EXTENDED_VALUES_LEVEL)
         outcome: SegmentResult | BaseException
         try:
             outcome = await self._run_segment(attempt)

@@ -33,7 +33,6 @@ from node.coordinator.state.state import State
 from node.errors import Forbidden
 from node.language import codec
 from node.language.messages import StepError, Wait
-from node.schema.feature_levels import LEVEL_0_23
 
 _METHODS: Final = {"jwt": "jwt", "cert": "certificate", "token": "token", "local": "local"}
 _UNKNOWN: Final = "unknown"
@@ -67,8 +66,6 @@ class DeferredStarts:
         if not caller.role or not caller.subject.startswith(EXTERNAL_LOGIN_PREFIXES):
             return
         state = self._state()
-        if state.level < LEVEL_0_23:
-            return
         key, attributes = (caller.tenant, caller.subject), (caller.role, caller.everywhere, caller.groups)
         now = self._clock.monotonic()
         submitted, until = self._submitted.get(key, (None, now))  # The table does not have this row yet.

@@ -14,25 +14,19 @@ from msgspec.structs import replace
 from node.authorization.permissions import Permission
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.engine import StartRequest, is_test_run
-from node.coordinator.feature_requirements import FeatureRequirement
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
 from node.coordinator.leader.operations.signal_steps import SignalSteps
 from node.coordinator.leader.security.authorization_context import raise_denied
 from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
-from node.coordinator.leader.versions.definition_checks import check_requirement
 from node.coordinator.run.lifecycle.business_keys import NO_OPTIONS, StartOptions
 from node.coordinator.run.lifecycle.idempotency_keys import first_receiver
 from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.policy_keys import why_invalid_business_key
 
 start_delay_s_max: Final = 366 * 86400.0
 """How far in the future a start time may be."""
 _PERMISSIONS: Final = {"replace": Permission.OPERATE, "use_existing": Permission.READ}
-_REQUIREMENT: Final = FeatureRequirement(
-    LEVEL_0_23, "", "the start has a business key, a conflict rule or a start time"
-)
 
 
 class StartOptionResolver:
@@ -73,7 +67,6 @@ class StartOptionResolver:
         `workflow` is the result of `workflow_name`. Raises RequestInvalid, Conflict, Forbidden or AgreementNeeded.
         """
         options, by = request.options or NO_OPTIONS, request.by
-        check_requirement(self._state(), _REQUIREMENT)
         if is_test_start(request, workflow_id):
             return StartOptions(is_test=True)
         if options.business_key and (problem := why_invalid_business_key(options.business_key)):

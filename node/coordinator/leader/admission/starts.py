@@ -73,12 +73,6 @@ from node.errors import (
     WrongPartition,
     without_frames,
 )
-from node.schema.feature_levels import (
-    EXTENDED_FIELDS_LEVEL,
-    IDEMPOTENCY_KEYS_LEVEL,
-    LABELS_LEVEL,
-    LEVEL_0_23,
-)
 from node.telemetry.trace_ids import normalize_trace
 from node.values.encrypted_format import blank_opaque_values
 from node.values.input_binding import bind_opaque_inputs
@@ -404,19 +398,17 @@ class StartHandler:
             key,
             _digest(request, _workflow_fingerprint(request, compiled), inputs) if key is not None else b"",
             keys,
-            request.trace
-            and normalize_trace(request.trace, with_state=self._replica.state.level >= EXTENDED_FIELDS_LEVEL),
+            request.trace and normalize_trace(request.trace),
             starter,
             request.claim,
-            may_create_tokens(self._replica.state, self._authorizer, request.by),
+            may_create_tokens(self._authorizer, request.by),
             request.row,
-            label if self._replica.state.level >= LABELS_LEVEL else "",
+            label,
             draw,
             request.refused,
             request.passes_budgets,
             options,
-            request.is_failure_handler
-            or (is_test_start(request, workflow_id) and self._replica.state.level >= LEVEL_0_23),
+            request.is_failure_handler or is_test_start(request, workflow_id),
             request.owner if request.is_failure_handler else "",
         )
         self._proposer.submit(command, size=size, first=first, waiter=call, slot=slot, caller=request.by)
@@ -491,11 +483,8 @@ class StartHandler:
         self._proposer.submit(command)
 
     def _normalize_key(self, tenant: str, key: str) -> str:
-        """Unquote an idempotency key. The quotes stay at feature level 1, and for keys stored with them."""
-        state = self._replica.state
-        return (
-            key if state.level < IDEMPOTENCY_KEYS_LEVEL or (tenant, key) in state.dedupe else plain_key(key)
-        )
+        """Unquote an idempotency key, unless release 0.1.0 stored it with its quotes."""
+        return key if (tenant, key) in self._replica.state.dedupe else plain_key(key)
 
     async def _check_repeated(self, request: StartRequest, id: str) -> None:
         """Reject a repeated start from a node that does not know yet how to encrypt the workflow's inputs.

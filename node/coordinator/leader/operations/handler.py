@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import asdict, replace
 
-from node.authorization.caller import current_caller
+from node.authorization.caller import current_caller, resolve_actor
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.admission.starts import StartHandler
 from node.coordinator.leader.command_log import CommandLog
@@ -123,7 +123,7 @@ class OperationHandler:
         """
         if self._executions.live(id) is None:
             await self._executions.ended(id)  # Raises NotFound unless the caller can see it.
-        (by, claimed_by), reason = self._commands.caller_names(operation.by), operation.reason
+        (by, claimed_by), reason = resolve_actor(operation.by), operation.reason
         size = len(by) + len(claimed_by) + len(reason)
         command: c.Command
         match operation:
@@ -200,7 +200,7 @@ class OperationHandler:
             value = await self._replacements.prepare_replacement_result(
                 x, program, step, value, operation.path, is_compensated=is_only_compensated(x, operation)
             )
-        by, claimed_by = self._commands.caller_names(operation.by)
+        by, claimed_by = resolve_actor(operation.by)
         return Finding(operation.step, operation.path, value, by, claimed_by, operation.reason)
 
     async def _resolve_ended(
@@ -278,7 +278,7 @@ class OperationHandler:
             return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
         program = Program(plan)
         self._check_revivable(ended, program)
-        by, claimed_by = self._commands.caller_names(operation.by)
+        by, claimed_by = resolve_actor(operation.by)
         revive = c.Revive(id, b"", by, operation.reason, key, claimed_by=claimed_by)
         if isinstance(operation, RetryOperation):
             return self._executions.view(await self._continue(ended, program, revive, check))
@@ -332,7 +332,7 @@ class OperationHandler:
             self._authorizer.check_intervention(x.workflow_id)
         if check is not None:
             await check.retry(x, program, lambda each: not is_skipped(each))
-        by_admin = x.by_admin or may_create_tokens(state, self._authorizer, current_caller())
+        by_admin = x.by_admin or may_create_tokens(self._authorizer, current_caller())
         revive = replace(revive, record=encode_execution(replace(x, by_admin=by_admin)))
         command = revive if skip is None else self._as_skip(revive, skip)
         revived: Execution = await self.propose_with_definition(
@@ -404,7 +404,7 @@ class OperationHandler:
                 raise Conflict(
                     f"step {operation.step} is running{at}; only a waiting or failed step can be skipped"
                 )
-        (by, claimed_by), reason = self._commands.caller_names(operation.by), operation.reason
+        (by, claimed_by), reason = resolve_actor(operation.by), operation.reason
         skip = c.SkipStep(id, step, operation.path, value, by, reason, key, claimed_by, times_migrated(x))
         command = self._as_skip(skip, operation)
         try:

@@ -62,7 +62,6 @@ from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import times_migrated
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
-from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL
 
 TRIES_MAX: Final = 20
 """Maximum number of tries for a signal whose execution keeps advancing before the signal is applied."""
@@ -152,7 +151,7 @@ class SignalHandler:
                 await self._commands.read_barrier()  # This replica may lack an acknowledged write.
                 is_current = True
                 continue
-            by = resolve_actor()[0] if self._replica.state.level >= EXTENDED_FIELDS_LEVEL else ""
+            by = resolve_actor()[0]
             stored = self._signal_cipher.stored_digest(x.tenant, digest, is_classified=bool(x.key_rows))
             command = (c.SignalByKey if by_key else c.Signal)(
                 id, name, validated.payload, key, by, validated.to, validated.segments, migrations, stored
@@ -209,7 +208,6 @@ class SignalHandler:
         """Validate a signal and choose its receiver. Raises RequestInvalid, which says what would be accepted."""
         state = self._replica.state
         program = state.definitions[x.plan].program
-        has_level = state.level >= EXTENDED_FIELDS_LEVEL
         if x.ending:
             raise Conflict(f"execution {x.id} is ending ({x.ending}), and accepts no more signals")
         if program.function_segment >= 0:
@@ -244,7 +242,7 @@ class SignalHandler:
         later = [each for each in named.values() if may_still_wait(x, program, each.segment)]
         if not now and not later:
             raise _no_receiver_error(x, program, awaited, name, is_known=bool(named))
-        segments = [each.segment for each in later] if has_level else None
+        segments = [each.segment for each in later]
         waiting_steps = [known.get(attempt.segment) for _, attempt in now]
         if at is None and not any(
             each is not None and each.type == APPROVAL for each in (*waiting_steps, *later)
@@ -262,8 +260,7 @@ class SignalHandler:
                 check_early(each, name)
             if each.deciders is not None:
                 self._approvers.check_vote(x, name, each.deciders, each.approvers or (), None)
-        upcoming = [each.segment for each in later]
-        if problem := why_not_buffered(x, program, name, upcoming, resolve_actor()[0]):
+        if problem := why_not_buffered(x, program, name, segments, resolve_actor()[0]):
             text = f"signal {name} was not accepted: {problem}. Decide a round while it waits, and send its `path`"
             raise RequestInvalid(text, code="not_waiting", status=409)
         if any(
@@ -272,7 +269,7 @@ class SignalHandler:
         ):
             text = f"signal {name} has already decided another step. Send `step` when the next one waits"
             raise RequestInvalid(text, code="not_waiting", status=409)
-        if is_surplus_vote(x, program, name, upcoming, resolve_actor()[0]):
+        if is_surplus_vote(x, program, name, segments, resolve_actor()[0]):
             raise Conflict(
                 f"{resolve_actor()[0]} has already decided {name}, and the execution does not need a second decision"
             )
@@ -288,12 +285,11 @@ class SignalHandler:
         is_placed: bool,
     ) -> _ValidatedSignal:
         """Address the signal to the first of these waiting steps that accepts it from the caller."""
-        has_level = self._replica.state.level >= EXTENDED_FIELDS_LEVEL
         others: list[str] = []
         refusal: ThaiyyalError | None = None
         decisions: dict[int, bytes] = {}  # Cached, because thousands of loop iterations may wait.
         for (scope, attempt), each in places:
-            to = waiting_attempt_key(scope, attempt) if has_level else None
+            to = waiting_attempt_key(scope, attempt)
             if each is None or each.type != APPROVAL:
                 return _ValidatedSignal(payload, to, None)
             if each.segment not in decisions:
@@ -305,8 +301,6 @@ class SignalHandler:
                 others += error.approvers
             except (Conflict, RequestInvalid) as error:
                 refusal = error  # another step may wait for the same signal
-            if not has_level:
-                break  # At this feature level, the first step always gets the signal.
         raise refusal or not_an_approver_error(name, others)
 
     async def _prepare_decision(

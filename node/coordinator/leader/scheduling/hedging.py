@@ -17,6 +17,8 @@ import logging
 from collections import deque
 from typing import Final
 
+from cachetools import LRUCache
+
 from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import CommitReceipt
@@ -93,7 +95,7 @@ class HedgeController:
         self._breakers = breakers
         self._duration_cache = durations
         self._loop = asyncio.get_running_loop()
-        self._steps: dict[tuple[bytes, int], RecentDurations] = {}
+        self._steps: LRUCache[tuple[bytes, int], RecentDurations] = LRUCache(_STEPS_MAX)
         self.dispatched_at: dict[AttemptKey, float] = {}
         """The dispatch time of each attempt that may be hedged."""
         self._untimed: dict[AttemptKey, ReadyAttempt] = {}  # Dispatched attempts whose p95 is not known yet.
@@ -149,12 +151,9 @@ class HedgeController:
 
     def _durations(self, ready: ReadyAttempt) -> RecentDurations:
         step = (ready.execution.plan, ready.attempt.segment)
-        found = self._steps.pop(step, None)
+        found = self._steps.get(step)
         if found is None:
-            found = RecentDurations()
-            if len(self._steps) >= _STEPS_MAX:
-                del self._steps[next(iter(self._steps))]
-        self._steps[step] = found  # Most recently used last.
+            found = self._steps[step] = RecentDurations()
         return found
 
     def _set_alarm(self) -> None:

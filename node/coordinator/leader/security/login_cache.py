@@ -6,9 +6,9 @@ pending change requests store the claims that they need in their rows.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from typing import Final
 
+from cachetools import LRUCache
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -31,16 +31,13 @@ class LoginCache:
     """One replica's in-memory cache of the latest claims of each user."""
 
     def __init__(self) -> None:
-        self._newest: OrderedDict[str, LoginClaims] = OrderedDict()
+        self._newest: LRUCache[str, LoginClaims] = LRUCache(_KNOWN_MAX)
 
     def record(self, login: LoginClaims) -> None:
         """Store the claims unless newer ones are known, so that an old but valid token cannot restore a role."""
         known = self._newest.get(login.subject)
         if known is None or known.issued_at <= login.issued_at:
             self._newest[login.subject] = login
-        self._newest.move_to_end(login.subject)
-        if len(self._newest) > _KNOWN_MAX:
-            self._newest.popitem(last=False)
 
     def get(self, subject: str) -> LoginClaims | None:
         """Return the user's claims, or None if this leader has not seen the user."""

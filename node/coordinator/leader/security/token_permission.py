@@ -6,17 +6,15 @@ from node.authorization.caller import Caller
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission, permits
 from node.coordinator.leader.security.authorizer import Authorizer
-from node.coordinator.state.state import State
-from node.schema.feature_levels import APPROVAL_QUORUM_LEVEL
 
 
-def may_create_tokens(state: State, authorizer: Authorizer, caller: Caller | None) -> bool:
+def may_create_tokens(authorizer: Authorizer, caller: Caller | None) -> bool:
     """Return whether a role, rule or grant lets the caller create API tokens.
 
     Such a caller can act under several logins, which matters for approvals (see
     node/coordinator/run/approvals/approval_quorum.py).
     """
-    if caller is None or not caller.role or state.level < APPROVAL_QUORUM_LEVEL:
+    if caller is None or not caller.role:
         return False
     if permits(caller, Permission.ACCESS):
         return True

@@ -6,7 +6,6 @@ from node.authorization.caller import Caller
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.permissions import Permission
 from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.feature_requirements import HAS_ANALYTICS_STEP, FeatureRequirement
 from node.coordinator.leader.command_log import check_level
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.security.value_guard import ValueGuard
@@ -36,15 +35,10 @@ def check_packages_usable(state: State, tenant: str, compiled: CompiledDefinitio
 def check_feature_levels(state: State, compiled: CompiledDefinition) -> None:
     """Raise Conflict or Unavailable if a member on an older release would reject or misread the definition."""
     for need in compiled.needs:
-        check_requirement(state, need)
-
-
-def check_requirement(state: State, need: FeatureRequirement) -> None:
-    """Raise Conflict or Unavailable if the cluster feature level is too low for one part of a definition."""
-    try:
-        check_level(state, need.level)
-    except (Conflict, Unavailable) as error:
-        raise type(error)(f"{need.what}; {error.message}") from None
+        try:
+            check_level(state, need.level)
+        except (Conflict, Unavailable) as error:
+            raise type(error)(f"{need.what}; {error.message}") from None
 
 
 def may_read_all(authorizer: Authorizer, caller: Caller) -> bool:
@@ -59,11 +53,8 @@ def check_analytics_access(authorizer: Authorizer, caller: Caller, compiled: Com
 
     The error does not name any hidden workflow.
     """
-    need = next((each for each in compiled.needs if each.what == HAS_ANALYTICS_STEP), None)
-    if need is None:
-        return
-    if not may_read_all(authorizer, caller):
+    if compiled.analytics_step and not may_read_all(authorizer, caller):
         raise Forbidden(
-            f"{need.path}: an analytics step reads the executions of all workflows, which {caller.subject} may not do "
-            f"({Permission.READ}); a user with that permission must register the workflow"
+            f"{compiled.analytics_step}: an analytics step reads the executions of all workflows, which "
+            f"{caller.subject} may not do ({Permission.READ}); a user with that permission must register the workflow"
         )

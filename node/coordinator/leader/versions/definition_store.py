@@ -17,7 +17,7 @@ from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound
 from node.language.messages import ControlPlan
 from node.language.packages.pins import missing_package_message
-from node.schema.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 
 class DefinitionStore:
@@ -56,9 +56,6 @@ class DefinitionStore:
         if state.level >= LEVEL_0_24:
             return c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
         control = replace(compiled.control, key_scopes={}, key_owner="")
-        if state.level < CONNECTIONS_LEVEL:
-            segments = tuple(replace(each, repeatable=False) for each in control.segments)
-            control = replace(control, segments=segments, connections=(), marks=marks)
         return c.PutDefinition(compiled.plan, compiled.payload, encode(control))
 
     async def command_to_restore(self, x: Execution, plan: ControlPlan) -> c.PutDefinition | None:

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from node.authorization.caller import acting_as, current_caller
+from node.authorization.caller import acting_as, current_caller, resolve_actor
 from node.authorization.tenants import key_of, name_of, own_tenant
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import Compatibility, RegistrationOptions, VersionStatus, WorkflowView
@@ -45,12 +45,6 @@ from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, ThaiyyalError
 from node.language.packages.pins import declared_pins_in, merges_steps, missing_package_message
 from node.language.versions.fingerprint import definition_fingerprint
-from node.schema.feature_levels import (
-    DRAFTS_LEVEL,
-    LABELS_LEVEL,
-    PACKAGES_LEVEL,
-    SIGNED_WORKFLOWS_LEVEL,
-)
 from node.values.input_binding import bind_opaque_inputs
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
@@ -105,10 +99,6 @@ class WorkflowRegistry:
         with acting_as(caller and replace(caller, signers=signers)):
             self._authorizer.check_workflow(workflow_id)
         options = options or RegistrationOptions()
-        if options.hold or options.from_file:
-            self._commands.check_level(LABELS_LEVEL)
-        if signers:
-            self._commands.check_level(SIGNED_WORKFLOWS_LEVEL)
         compiled = await self._definition_cache.compiled(payload)
         if compiled.control.packages:
             compiled = await self._with_stored_segments(key_of(own_tenant(), workflow_id), compiled)
@@ -118,11 +108,7 @@ class WorkflowRegistry:
             check_new_version(self._replica.state, own_tenant(), workflow_id, compiled, may_read)
         check_feature_levels(self._replica.state, compiled)
         check_packages_usable(self._replica.state, own_tenant(), compiled)
-        if (
-            self._replica.state.level >= PACKAGES_LEVEL
-            and compiled.control.language_version == 1
-            and b'"packages"' in compiled.payload
-        ):
+        if compiled.control.language_version == 1 and b'"packages"' in compiled.payload:
             for pin in await self._definition_cache.offload(
                 len(payload), lambda: _required_packages(compiled)
             ):
@@ -136,19 +122,13 @@ class WorkflowRegistry:
             check_analytics_access(self._authorizer, caller, compiled)
         self._dependents.check_id_is_free(own_tenant(), workflow_id)
         row = key_of(own_tenant(), workflow_id)
-        details = (
-            await self._registration_details(row, compiled, options, key)
-            if self._replica.state.level >= LABELS_LEVEL
-            else None
-        )
+        details = await self._registration_details(row, compiled, options, key)
         command = c.RegisterWorkflow(
             row, compiled.plan, name, description, if_version, if_hash, signers, details
         )
         if why := command.conflict_reason(self._replica.state, self._replica.state.workflows.get(row)):
             raise Conflict(why)
         found = await self._compatibility_with_live(command, compiled, options)
-        if self._replica.state.level < DRAFTS_LEVEL:  # Older replicas cannot read these fields.
-            command = replace(command, if_version=None, if_hash=None)
         first = self._definitions.command_to_put(compiled)
         size = 0 if first is None else len(first.payload) + len(first.control)
         try:
@@ -206,7 +186,7 @@ class WorkflowRegistry:
             meanings,
             options.hold,
             options.from_file,
-            MoveAuthor(self._commands.caller_names("")[0], options.reason, key),
+            MoveAuthor(resolve_actor("")[0], options.reason, key),
         )
 
     async def _compatibility_with_live(

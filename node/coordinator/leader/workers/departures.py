@@ -8,7 +8,6 @@ import math
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.workers.drain_deadlines import DrainDeadlines
 from node.coordinator.leader.workers.sessions import SessionTable, WorkerSession
-from node.schema.feature_levels import COST_LEVEL
 from node.worker.messages import TaskKey
 from node.worker.task_protocol import GiveBack, GiveUp, TaskPort
 
@@ -37,7 +36,7 @@ class Departures:
         """Return the seconds until the node leaves, as announced by it or by an operator, or None."""
         member = self._leader.membership.members.get(remote.peer)
         gone_by = None if member is None else member.gone_by
-        if (gone_by is None and remote.stops_at is None) or self._leader.cluster_level < COST_LEVEL:
+        if gone_by is None and remote.stops_at is None:
             return None
         return min(
             math.inf if gone_by is None else gone_by - self._leader.cluster_time,

@@ -14,7 +14,6 @@ from typing import Final
 from msgspec.msgpack import encode
 
 from node.coordinator.state.effects import ReadyAttempt
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 
 HASH_BYTES: Final = 8
 
@@ -26,11 +25,9 @@ class InputHasher:
         self.secret: Callable[[], bytes] | None = None
         """Returns the secret, which all voters share. If this is None, no hashes are recorded."""
 
-    def hash_of(self, digest: str, ready: ReadyAttempt | None, level: int) -> str:
-        """Return the hash in hex, or "" if none may be stored for this attempt. `level` is the cluster
-        feature level.
-        """
-        if self.secret is None or ready is None or level < OPTIMIZING_LEVEL:
+    def hash_of(self, digest: str, ready: ReadyAttempt | None) -> str:
+        """Return the hash in hex, or "" if none may be stored for this attempt."""
+        if self.secret is None or ready is None:
             return ""
         x = ready.execution
         if x.key_rows or ready.program.segments[ready.attempt.segment].effect != "read":

@@ -12,8 +12,6 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.cluster.members import ClusterMember, Role
 from node.coordinator.state.effects import CommandResponse
 from node.errors import ThaiyyalError
-from node.schema.feature_levels import COST_LEVEL
-from node.schema.resource_offer import ResourceOffer
 from node.worker.task_protocol import WorkerInfo
 
 log = logging.getLogger(__name__)
@@ -55,14 +53,11 @@ class MemberRecorder:
             info.queues,
             info.labels,
             info.level,
-            self._offer_in_log(info),
+            info.offer,
         )
 
-    def _offer_in_log(self, info: WorkerInfo) -> ResourceOffer | None:
-        return info.offer if self._leader.cluster_level >= COST_LEVEL else None
-
     def is_up_to_date(self, member: ClusterMember, info: WorkerInfo) -> bool:
-        return _matches_report(member, info) and member.offer == self._offer_in_log(info)
+        return _matches_report(member, info) and member.offer == info.offer
 
     async def propose(self, command: c.Command) -> CommandResponse:
         reply = _Reply()

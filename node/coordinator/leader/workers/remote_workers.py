@@ -42,7 +42,6 @@ from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import RequestInvalid, ThaiyyalError
 from node.language.messages import ResourceSize
-from node.schema.feature_levels import COST_LEVEL
 from node.schema.resource_offer import ResourceOffer
 from node.system.beat import BEAT_S, next_beat
 from node.worker.task_protocol import (
@@ -108,7 +107,6 @@ class RemoteWorkers:
         self._decisions = CommitReceipt(self._decided.set)
         self._tick: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
-        self._has_published_offers = False
         self._was_calm = False  # As of the last tick.
         self._background: set[asyncio.Task[None]] = set()
         self._grace = WriteGrace(leader, is_dead, self._spawn)
@@ -165,7 +163,6 @@ class RemoteWorkers:
         self._grace.lead()
         self._leader.demand.is_known = False
         self._table.update_lease_extensions()
-        self._has_published_offers = self._leader.cluster_level >= COST_LEVEL
         self._schedule_tick()
         for peer in (self._node_id, *self._port.peers_up()):
             self._announce_leadership(peer)
@@ -416,15 +413,6 @@ class RemoteWorkers:
         self._port.send(peer, Welcome(self._table.term, report.epoch))
         self._table.set_capacity(remote)
 
-    def _publish_offers(self) -> None:
-        """Commit the workers' resource offers, once the cluster feature level lets the state store them."""
-        self._has_published_offers = True
-        for remote in self._sessions.values():
-            if remote.report.info.offer is not None:
-                # The copy supersedes any running `_admit`.
-                remote.report = msgspec.structs.replace(remote.report)
-                self._spawn(self._admit(remote, remote.report), f"describe {remote.peer}")
-
     def _resize(self, remote: WorkerSession, slots: int) -> None:
         """Apply a change in a worker's number of runners to the scheduler and to the state."""
         report = remote.report
@@ -495,8 +483,6 @@ class RemoteWorkers:
                 self._table.set_capacity(remote)
                 self._departures.review(remote)
         self._finish_takeover_if_due()
-        if not self._has_published_offers and self._leader.cluster_level >= COST_LEVEL:
-            self._publish_offers()
         self._leader.demand.sample(now)
         if not self._leader.demand.is_known:
             self._leader.demand.is_known = (

@@ -37,7 +37,6 @@ from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.coordinator.state.executions.scopes import scope_at, size_of
 from node.coordinator.state.tables import encode
 from node.language.messages import AttemptOccupancy, SegmentResult, StepError, Wait
-from node.schema.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_errors import was_cancelled
 from thaiyyal._backoff import backoff_s
@@ -98,7 +97,7 @@ class ReportHandler:
         worker = self._scheduler.workers.get(worker_id)
         now = self._loop.time()
         time = self._cluster_clock.now()
-        node = worker_id if self._replica.state.level >= ANALYTICS_LEVEL else None
+        node = worker_id
         charged = self._assignments.charged
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
@@ -190,7 +189,7 @@ class ReportHandler:
         occupies nothing. If `entry` is given, the charge to its flow is corrected.
         """
         ready = worker.running.get(key) if worker is not None else None
-        if worker is None or ready is None or self._replica.state.level < COST_LEVEL:
+        if worker is None or ready is None:
             return 0
         size = size_of(ready.program, ready.attempt)
         if size is None and ready.program.may_only_wait(key[1], is_adopted=key not in worker.dispatched):
@@ -293,8 +292,6 @@ class ReportHandler:
         if result.error is not None and details is not None:
             heartbeat = details
             size += len(details)
-        if self._replica.state.level < LEVEL_0_23:
-            result = _without_newer_fields(result, self._replica.state.level)
         if self._placement.observes_tasks and ready is not None and worker is not None:
             idle_s = time - ready.attempt.since - duration_s(result)
             result = self._placement.metered(result, ready, worker, idle_s)
@@ -323,7 +320,7 @@ class ReportHandler:
         is_io: bool,
     ) -> tuple[SegmentResult, int]:
         """Return the result with validated usage and the microseconds it occupied, and correct its flow's charge."""
-        usage, has_level = result.usage, self._replica.state.level >= COST_LEVEL
+        usage = result.usage
         since_s = (
             elapsed_s if elapsed_s is not None else time - ready.attempt.since if ready is not None else 0.0
         )
@@ -331,11 +328,9 @@ class ReportHandler:
         held_us, slot_equivalent = 0, 1.0
         if usage is not None:
             held_us = min(usage.cpu_us if is_io else usage.wall_us, elapsed_us)
-            clamped = clamp_usage(
-                usage, worker if ready is not None else None, elapsed_us, supports_meters=has_level
-            )
+            clamped = clamp_usage(usage, worker if ready is not None else None, elapsed_us)
             if usage.input_hash:
-                keyed = self.input_hashes.hash_of(usage.input_hash, ready, self._replica.state.level)
+                keyed = self.input_hashes.hash_of(usage.input_hash, ready)
                 clamped = msgspec.structs.replace(clamped, input_hash=keyed)
             if clamped is not usage:
                 result = msgspec.structs.replace(result, usage=clamped)
@@ -348,8 +343,6 @@ class ReportHandler:
         occupied_s = program.record_occupancy(segment, held_us / 1e6)
         if entry is not None:
             self._assignments.correct_charge(entry, occupied_s * slot_equivalent)
-        if not has_level:
-            return result, 0
         self._count_if_dropped(ready, worker, held_us)
         return result, held_us
 
@@ -418,16 +411,3 @@ class ReportHandler:
         ready.program.record_duration(key[1], None, is_io=ready.program.awaits[key[1]])
         delay = backoff_s(times - 1, self._settings.requeue_delay_s, self._settings.requeue_delay_s_max)
         self._leadership.later(delay, lambda: self._dispatcher.redispatch(ready))
-
-
-def _without_newer_fields(result: SegmentResult, level: int) -> SegmentResult:
-    """Remove the fields that members at a feature level below 20 cannot read."""
-    error, spawn = result.error, result.spawn
-    if error is not None:
-        item = error.item if level >= EXTENDED_FIELDS_LEVEL else ""
-        error = msgspec.structs.replace(error, item=item, in_doubt=None)
-        result = msgspec.structs.replace(result, error=error, error_response=None)
-    if level < EXTENDED_FIELDS_LEVEL:
-        spawn = spawn and msgspec.structs.replace(spawn, digest=b"")
-        result = msgspec.structs.replace(result, retry_after_s=0, spawn=spawn)
-    return result

@@ -22,7 +22,6 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.retries.lost_writes import is_unrepeatable
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
-from node.schema.feature_levels import ANALYTICS_LEVEL
 
 
 class WorkerRoster:
@@ -113,12 +112,12 @@ class WorkerRoster:
     def _record_loss(
         self, worker: Worker, ready: ReadyAttempt, reason: str, receipt: CommitReceipt | None
     ) -> None:
-        key, node = key_of(ready), worker.id if self._replica.state.level >= ANALYTICS_LEVEL else None
+        key = key_of(ready)
         self._breakers.release_probe(key)
         self._hedging.on_ended(ready, succeeded=False)
         details, _ = self._dispatcher.heartbeats.pop(key)
         lost = c.Lost(
-            *key, "worker_lost", reason, False, details, node, self._reports.count_lost(worker, key)
+            *key, "worker_lost", reason, False, details, worker.id, self._reports.count_lost(worker, key)
         )
         self._proposer.submit(lost, receipt=receipt)
 

@@ -14,15 +14,12 @@ _LEEWAY_US: Final = 1_000_000
 """Tolerance for the clocks of two machines, and for the granularity of CPU time accounting."""
 
 
-def clamp_usage(usage: Usage, worker: Worker | None, elapsed_us: int, *, supports_meters: bool) -> Usage:
-    """Limit the usage to the node's capacity over the elapsed time, and drop invalid meters.
-
-    `supports_meters` says whether the cluster feature level allows meters in the log.
-    """
+def clamp_usage(usage: Usage, worker: Worker | None, elapsed_us: int) -> Usage:
+    """Limit the usage to the node's capacity over the elapsed time, and drop invalid meters."""
     if usage.meters or usage.occupied:
         meters = {
             name: amount
-            for name, amount in (usage.meters[:meters_max] if supports_meters else ())
+            for name, amount in usage.meters[:meters_max]
             if NAME.fullmatch(name) and 0 <= amount <= meter_amount_max
         }
         usage = replace(usage, meters=tuple(meters.items()), occupied=())

@@ -24,11 +24,11 @@ from node.coordinator.state.executions.execution import ApprovalVote, Attempt, E
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.old_levels import level_19
 from node.language import codec
 from node.language.messages import ApproverRequirements
 from node.language.v2.steps.approval_decisions import DECISIONS
 from node.language.v2.steps.approval_forms import CHOICE
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.references import ReferenceInvalid, array_of, fields_of, object_of
 
 _APPROVED, _BY, _COMMENT, _AT, _DECISIONS = map(codec.encode, ("approved", "by", "comment", "at", DECISIONS))
@@ -249,7 +249,7 @@ def count_buffered(
     """Count the still valid buffered signals for a step that starts to wait. The result is as in `count_decision`."""
     deciders = deciders_of(program, attempt)
     buffered = (x.signals or {}).get(name, [])
-    if buffered and t.state.level >= LEVEL_0_23 and has_ended_round(x, program, attempt.segment, name):
+    if buffered and not level_19.applies(t.state) and has_ended_round(x, program, attempt.segment, name):
         return None  # the buffered decisions were sent for an earlier round
     if deciders is None:
         return take_signal(t, x, name) if buffered else None

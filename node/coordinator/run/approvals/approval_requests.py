@@ -7,7 +7,7 @@ is ignored.
 A reminder is stopped when its request closes, and counts as unresolved in its scope until it has reported. So the
 approval step continues immediately, but its scope cannot end while a reminder runs.
 
-Part of `apply`, from feature level 6 on. See docs/internals/adr/0035-approval-forms.md.
+Part of `apply`. See docs/internals/adr/0035-approval-forms.md.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ from node.coordinator.state.executions.approval_request import (
 from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.old_levels import level_1, level_19
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language import codec
 from node.language.messages import Wait
-from node.schema.feature_levels import APPROVAL_FORMS_LEVEL, LEVEL_0_23
 from node.values.references import ReferenceInvalid, array_of, items_of, object_of
 
 reminders_max: Final = 100
@@ -66,7 +66,7 @@ def approval_request_of(scope: Scope, attempt: Attempt) -> ApprovalRequest:
 
 def _is_approval(t: Transition, program: Program, attempt: Attempt) -> bool:
     step = program.segments[attempt.segment].steps[0]
-    return t.state.level >= APPROVAL_FORMS_LEVEL and program.plan.step_types[step] == APPROVAL
+    return not level_1.applies(t.state) and program.plan.step_types[step] == APPROVAL
 
 
 def open_approval(
@@ -153,7 +153,7 @@ def archive_approval(
 def _note_eviction(t: Transition, x: Execution, program: Program, segment: int) -> None:
     """Record that an approval step had a round which `x.closed` does not hold, for `has_ended_round`."""
     step, evicted = program.plan.step_ids[program.segments[segment].steps[0]], x.evicted_approvals or []
-    if t.state.level >= LEVEL_0_23 and step not in evicted:
+    if not level_19.applies(t.state) and step not in evicted:
         x.evicted_approvals = [*evicted, step]
 
 

@@ -14,8 +14,8 @@ from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State
-from node.schema.feature_levels import LEVEL_0_23
 
 initiators_max: Final = 20
 """The maximum number of initiators tracked per execution. Beyond it, anyone may be an initiator."""
@@ -60,7 +60,7 @@ def record_initiator(t: Transition, x: Execution) -> None:
         return
     if not x.started_by:
         x.started_by = (intern(by),)
-    elif t.state.level >= LEVEL_0_23:  # The latest goes last, because sub-workflows start on their behalf.
+    elif not level_19.applies(t.state):  # The latest goes last, because sub-workflows start on their behalf.
         x.started_by = (*(each for each in x.started_by if each != by), intern(by))
     elif by not in x.started_by:
         x.started_by = (*x.started_by, intern(by))

@@ -38,9 +38,10 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status, times_migrated
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
 from node.language.messages import SegmentResult, StepError, UsageAmount
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 
 class _AttemptCommand(InternalCommand, frozen=True):
@@ -63,8 +64,8 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
 
     result: SegmentResult
     heartbeat: bytes | None = None  # the last heartbeat's details, for a retry
-    node: str | None = None  # the node that ran it; from feature level 13 on
-    held_us: UsageAmount = 0  # see `AttemptOccupancy`; from feature level 14 on
+    node: str | None = None  # the node that ran it
+    held_us: UsageAmount = 0  # see `AttemptOccupancy`
     event_at: float | None = None  # the time of a call's result for an `EarlyTurn`; from feature level 21 on
 
     def apply(self, t: Transition) -> CommandResponse:
@@ -138,8 +139,8 @@ class Lost(_AttemptCommand, frozen=True, tag=3):
     reason: str
     at_fault: bool
     heartbeat: bytes | None = None
-    node: str | None = None  # the node that had it, if known; from feature level 13 on
-    held_us: UsageAmount = 0  # time since dispatch; from feature level 14 on
+    node: str | None = None  # the node that had it, if known
+    held_us: UsageAmount = 0  # time since dispatch
 
     def apply(self, t: Transition) -> CommandResponse:
         found = t.find(self.id, self.segment, self.path, self.attempt, LATER)
@@ -297,7 +298,7 @@ class Cancel(Command, frozen=True, tag=7):
 class Signal(Command, frozen=True, tag=8):
     """Deliver a value to the step that waits for `name`, or buffer it until one does.
 
-    From feature level 2 on, the command names the target that the leader validated it for: the attempt `to`, or
+    Except at feature level 1, the command names the target that the leader validated it for: the attempt `to`, or
     `segments` that may still wait for it. It is rejected if that target is no longer valid.
     """
 
@@ -311,7 +312,7 @@ class Signal(Command, frozen=True, tag=8):
         None  # segment, loop path and number of an attempt that waits
     )
     segments: list[int] | None = None  # None: any name will do
-    migrations: int = 0  # `times_migrated` when it was validated; from feature level 10 on
+    migrations: int = 0  # `times_migrated` when it was validated
     digest: str = ""  # of the request, to detect a reused key; from feature level 21 on
 
     def apply(self, t: Transition) -> CommandResponse:
@@ -362,7 +363,7 @@ class Signal(Command, frozen=True, tag=8):
             return CommandRefused(
                 "conflict", f"the step that waited for signal {self.name} has already continued"
             )
-        if to is None and t.state.level >= LEVEL_0_23:
+        if to is None and not level_19.applies(t.state):
             problem = why_not_buffered(x, program, self.name, self.segments or (), self.by)
             if problem is not None:
                 return CommandRefused("conflict", problem)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from node.authorization.tenants import name_of
 from node.coordinator.run.extension_points import MemberAdmission
@@ -19,11 +19,12 @@ from node.coordinator.state.cluster.members import (
 from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
+from node.coordinator.state.old_levels import level_1, level_19
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.errors import RequestInvalid
 from node.identity.sites import SITES_UNSUPPORTED, has_site
-from node.schema.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_23, LEVEL_0_24
 from node.schema.resource_offer import ResourceOffer
 
 
@@ -90,8 +91,13 @@ class MemberUp(InternalCommand, frozen=True, tag=17):
     slots: int
     queues: list[str] | None
     labels: dict[str, str]
-    level: int = BASE_LEVEL  # the highest feature level that it supports
-    offer: ResourceOffer | None = None  # from feature level 14 on
+    level: int = LEVEL_0_1  # the highest feature level that it supports
+    offer: ResourceOffer | None = None
+
+    @classmethod
+    def of(cls, member: ClusterMember, *, level: int) -> MemberUp:
+        """Return the member's last report, with another feature level."""
+        return cls(**{name: getattr(member, name) for name in cls.__struct_fields__} | {"level": level})
 
     def apply(self, t: Transition) -> CommandResponse:
         member = ClusterMember(
@@ -133,7 +139,7 @@ class CountNodeTime(InternalCommand, frozen=True, tag=380):
 
 def _count_node_time(t: Transition) -> None:
     state = t.state
-    if state.level >= COST_LEVEL:
+    if not level_1.applies(state):
         state.node_time.count(state.membership.members.values(), t.now, state.limits.usage)
 
 
@@ -243,7 +249,9 @@ class RaiseLevel(InternalCommand, frozen=True, tag=23):
         if behind:
             text = f"feature level {self.level} is not supported by {', '.join(behind[:5])}"
             return CommandRefused("level_held_back", text)
-        if state.level < LEVEL_0_23 <= self.level:  # steps that wait for their own execution can now borrow
+        if (
+            level_19.applies(state) and self.level >= LEVEL_0_23
+        ):  # Steps can now borrow their execution's slots.
             t.keys_to_settle += tuple(state.slots.waiters)
         state.level = max(state.level, self.level)
         _count_node_time(t)
@@ -321,9 +329,9 @@ def check_site_supported(state: State, labels: Mapping[str, str]) -> None:
         raise RequestInvalid(SITES_UNSUPPORTED, code=SITE_REFUSED)
 
 
-def _admissions(t: Transition, member: ClusterMember) -> list[MemberAdmission]:
+def _admissions(t: Transition, member: ClusterMember) -> Sequence[MemberAdmission]:
     check_site_supported(t.state, member.labels)
-    return [each for each in t.state.extensions[MemberAdmission] if t.state.level >= each.feature_level]
+    return () if level_1.applies(t.state) else t.state.extensions[MemberAdmission]
 
 
 def _check_level(t: Transition, member: ClusterMember) -> None:

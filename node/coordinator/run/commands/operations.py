@@ -51,8 +51,9 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry, o
 from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
+from node.coordinator.state.old_levels import level_1, level_19
 from node.language.messages import NewDataKey, StepError
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, RESUMABLE_LOOPS_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 
 
 class _OperatorCommand(Command, frozen=True):
@@ -63,7 +64,7 @@ class _OperatorCommand(Command, frozen=True):
     by: str
     reason: str
     key: str
-    claimed_by: str = ""  # an unverified name; in all commands here, from feature level 2 on
+    claimed_by: str = ""  # an unverified name; in all commands here
 
 
 class Pause(_OperatorCommand, frozen=True, tag=30):
@@ -202,7 +203,7 @@ class Revive(Command, frozen=True, tag=34):
         t.count_bytes(x, len(self.value) - len(x.outputs.get(self.step, b"")))
         t.retain_payloads(x, self.value)
         x.outputs[self.step] = self.value
-        if t.state.level >= RESUMABLE_LOOPS_LEVEL:
+        if not level_1.applies(t.state):
             discard_loop_progress(t, x, x, segment)  # the supplied result replaces its progress
         resolved_by_person(x, program, segment, ())
         _record_skip(t, x, program, segment, (), self)
@@ -223,7 +224,7 @@ class SkipStep(Command, frozen=True, tag=35):
     reason: str
     key: str
     claimed_by: str = ""
-    migrations: int = 0  # `times_migrated` when `step` was looked up; from feature level 10 on
+    migrations: int = 0  # `times_migrated` when `step` was looked up
 
     def apply(self, t: Transition) -> CommandResponse:
         x = live_or_refusal(t, self.id)
@@ -280,7 +281,7 @@ class Fork(Command, frozen=True, tag=36):
     key: str | None = None  # idempotency key, as for a start
     digest: bytes = b""
     claimed_by: str = ""
-    row: NewDataKey | None = None  # its own key (see `ValueProtection`); from feature level 8 on
+    row: NewDataKey | None = None  # its own key (see `ValueProtection`)
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
@@ -316,7 +317,7 @@ class Fork(Command, frozen=True, tag=36):
         entries = [JournalEntry(EntryKind.ACCEPTED, t.now), entry]
         x.journal = entries + x.journal
         x.recording = 0
-        x.has_retry_state = state.level >= LEVEL_0_23
+        x.has_retry_state = not level_19.applies(state)
         make_live(t, x, definition)
         if self.row is not None:
             state.extensions.only(ValueProtection).create_keys(t, x, self.row, origin=self.row.follows)

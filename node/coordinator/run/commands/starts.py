@@ -51,10 +51,10 @@ from node.coordinator.state.executions.scopes import times_migrated
 from node.coordinator.state.executions.start_options import KeyedSignal
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import workflow_name
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.resources.workflows import NO_DRAW
 from node.errors import WrongPartition
 from node.language.messages import NewDataKey, StepError
-from node.schema.feature_levels import APPROVAL_QUORUM_LEVEL
 from node.values.policy_keys import compute_keys_or_shared
 
 MESSAGE_REFUSED: Final = "message_refused"
@@ -75,17 +75,17 @@ class Start(Command, frozen=True, tag=1, gc=False):
     key: str | None = None  # idempotency key
     digest: bytes = b""  # of the request, to detect a reused key
     keys: list[str] | None = None  # policy keys; None: there are none, or they come from `context`
-    trace: str = ""  # see trace_ids; with a `tracestate` from feature level 2 on
-    starter: TriggerOrigin | None = None  # from feature level 4 on, as is `claim`
+    trace: str = ""  # see trace_ids
+    starter: TriggerOrigin | None = None
     claim: bytes = b""  # data for the trigger's table
-    by_admin: bool = False  # see `Execution.by_admin`; from feature level 5 on
-    row: NewDataKey | None = None  # its own key (see `ValueProtection`); from feature level 8 on
-    label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
+    by_admin: bool = False  # see `Execution.by_admin`
+    row: NewDataKey | None = None  # its own key (see `ValueProtection`)
+    label: str = ""  # see `Execution`
     draw: int = NO_DRAW
-    # If set, it fails with this message and only stores its inputs. From feature level 11 on.
+    # If set, it fails with this message and only stores its inputs.
     refused: str = ""
-    passes_budgets: bool = False  # it skips every `StartAdmission`; from feature level 14 on
-    options: StartOptions | None = None  # from feature level 20 on, like the next two fields
+    passes_budgets: bool = False  # it skips every `StartAdmission`
+    options: StartOptions | None = None
     skips_failure_handler: bool = False  # see `Execution`
     initiator: str = ""  # the user on whose behalf a failure handler starts
 
@@ -171,7 +171,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             starter=starter,
             is_recorded_later=True,
         )
-        if state.level >= APPROVAL_QUORUM_LEVEL:
+        if not level_1.applies(state):
             x.started_by, x.by_admin = (self.initiator,) if self.initiator else (), self.by_admin
             x.skips_failure_handler = self.skips_failure_handler
             record_initiator(t, x)

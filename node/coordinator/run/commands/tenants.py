@@ -80,7 +80,7 @@ class SetQuota(Command, frozen=True, tag=103):
 
     tenant: str
     quota: Quota
-    keep: tuple[str, ...] = ()  # fields that stay as they are; from feature level 14 on
+    keep: tuple[str, ...] = ()  # fields that stay as they are
 
     def apply(self, t: Transition) -> CommandResponse:
         before = t.state.access.quotas.get(self.tenant, NO_QUOTA)

@@ -16,6 +16,7 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.limits import Limits
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.references import report_deletion
 from node.coordinator.state.resources.workflows import (
     DeletedWorkflow,
@@ -25,7 +26,7 @@ from node.coordinator.state.resources.workflows import (
     equivalent_plans_max,
 )
 from node.coordinator.state.state import State, StoredDefinition, decode_control
-from node.schema.feature_levels import LABELS_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from thaiyyal.api.workflows.names import LIVE
 
 SIGNED_BY: Final = " signed by "
@@ -40,7 +41,7 @@ Beyond it, the tenant with the most loses its oldest.
 class PutDefinition(InternalCommand, frozen=True, tag=9):
     """Store a canonical definition and its encoded `ControlPlan`, so that replicas need not compile it.
 
-    If the plan was already stored below feature level 8, it receives the `marks` of this one.
+    If the plan was already stored at feature level 1, it receives the `marks` of this one.
     """
 
     plan: bytes
@@ -93,7 +94,7 @@ def stale_version_message(
 
 
 class RegistrationDetails(Struct, array_like=True, frozen=True):
-    """The additional fields of a registration, from feature level 10 on."""
+    """The additional fields of a registration."""
 
     meaning: bytes = b""
     meanings: dict[bytes, bytes] = {}  # by plan, for versions that have no `meaning` yet
@@ -105,11 +106,11 @@ class RegistrationDetails(Struct, array_like=True, frozen=True):
 class RegisterWorkflow(Command, frozen=True, tag=11):
     """Add a workflow version, unless one with this content exists.
 
-    - `if_version` (feature level 6): The expected current version. 0 means that the workflow must not exist.
-    - `if_hash` (level 6): The expected hash of the current version.
-    - `signers` (level 7): The signers of the definition. They are added to those of an existing version.
+    - `if_version`: The expected current version. 0 means that the workflow must not exist.
+    - `if_hash`: The expected hash of the current version.
+    - `signers`: The signers of the definition. They are added to those of an existing version.
 
-    From level 10 on, an equivalent existing version receives this definition, and `live` moves to it.
+    Except at feature level 1, an equivalent existing version receives this definition, and `live` moves to it.
     """
 
     workflow_id: str
@@ -141,7 +142,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             return known
         else:
             last = workflow.versions[-1].version
-        if state.level >= LABELS_LEVEL:
+        if not level_1.applies(state):
             workflow.labels = workflow.effective_labels if workflow.versions else {}
         if details.meanings:
             workflow.versions = [
@@ -156,7 +157,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         workflow.put(version)
         if details.from_file:
             workflow.applied = version.version
-        if state.level >= LABELS_LEVEL and not details.hold and not version.is_rolled_back:
+        if not level_1.applies(state) and not details.hold and not version.is_rolled_back:
             if version.version != workflow.current.version:
                 for router in state.extensions[VersionRouter]:
                     router.live_moving(t, self.workflow_id, workflow, version.version, details.mover.by)
@@ -170,7 +171,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
     def matching_version(self, workflow: StoredWorkflow | None) -> StoredVersion | None:
         """Return the existing version that this definition is equivalent to, or None.
 
-        Below feature level 10, equivalent definitions became separate versions. An exact match is preferred, and then
+        At feature level 1, equivalent definitions became separate versions. An exact match is preferred, and then
         the current version.
         """
         if workflow is None:
@@ -260,7 +261,7 @@ class DropVersions(InternalCommand, frozen=True, tag=300):
 class DeleteWorkflow(Command, frozen=True, tag=12):
     """Delete a workflow with all its versions.
 
-    Running executions continue. From feature level 10 on, its numbering continues if it is registered again.
+    Running executions continue. The workflow's numbering continues if it is registered again.
     """
 
     workflow_id: str
@@ -274,7 +275,7 @@ class DeleteWorkflow(Command, frozen=True, tag=12):
             state.definitions[version.plan].references -= 1
         tenant, name = name_of(self.workflow_id)
         report_deletion(state, tenant, "workflow", name)
-        if state.level >= LABELS_LEVEL:
+        if not level_1.applies(state):
             if len(state.deleted_workflows) >= deleted_retained_max:
                 _forget_deleted(state)
             state.deleted_workflows[self.workflow_id] = DeletedWorkflow(

@@ -1,4 +1,4 @@
-"""Continues the work that was in progress at the event that a fork starts from. From feature level 15 on.
+"""Continues the work that was in progress at the event that a fork starts from.
 
 A fork's record, which is built from a recording, has no attempts. Its steps are opened and take slots, rate
 reservations and keys as usual. Their earlier progress is stored in their scope, as `InheritedProgress` and as
@@ -15,8 +15,8 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, Execution, InheritedProgress, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import spawn_values
+from node.coordinator.state.old_levels import level_19
 from node.language.messages import Wait
-from node.schema.feature_levels import LEVEL_0_23
 
 
 def remaining_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) -> Wait:
@@ -51,7 +51,7 @@ def resume_saved_loop(t: Transition, x: Execution, program: Program, scope: Scop
     if progress.items_before:  # a later round of a `while_loop`
         attempt.items_before, attempt.resume = progress.items_before, NIL
         t.count_bytes(x, len(NIL))
-        if t.state.level >= LEVEL_0_23:
+        if not level_19.applies(t.state):
             x.loops_again += (
                 1  # The round may run again under its old path, so late reports must not match it.
             )

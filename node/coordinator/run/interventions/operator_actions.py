@@ -38,10 +38,10 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import Finding
 from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.scopes import is_stopping, scope_at, scopes_of
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.state import PauseInfo, decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import StepError
-from node.schema.feature_levels import ANALYTICS_LEVEL
 
 
 def pause_execution(t: Transition, x: Execution, program: Program, paused: PauseInfo) -> None:
@@ -146,7 +146,7 @@ def resume_paused_attempts(t: Transition, x: Execution, program: Program) -> Non
         for attempt in list(scope.attempts.values()):
             if attempt.stage == Stage.HELD:
                 x.parked -= 1
-                if t.state.level >= ANALYTICS_LEVEL:
+                if not level_1.applies(t.state):
                     attempt.note_wait(t.now)
                 make_ready(t, x, program, scope, attempt)
 

@@ -32,10 +32,10 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.scopes import held_bytes, steps_left, values_of
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.old_levels import level_1, level_19
 from node.coordinator.state.state import StoredDefinition, decrement_count
 from node.coordinator.state.timers import LATE_TIMER, TimerKey, TimerSet
 from node.language.messages import TRY_BITS
-from node.schema.feature_levels import INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.values.policy_keys import compute_keys_or_shared
 
 
@@ -91,8 +91,8 @@ def accept(
         depth=depth,
         trace=trace,
         starter=starter,
-        has_retry_state=state.level >= LEVEL_0_23,
-        is_timed=state.level >= LEVEL_0_23,
+        has_retry_state=not level_19.applies(state),
+        is_timed=not level_19.applies(state),
     )
     if definition.program.has_cleanup:
         x.saga = Saga()
@@ -163,7 +163,7 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | SegmentPhase.OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
-    if scope.doubts and t.state.level >= INHERITED_DOUBT_LEVEL and not x.has_retry_state:
+    if scope.doubts and not level_1.applies(t.state) and not x.has_retry_state:
         attempt.is_unsure = segment in scope.doubts
     if x.retry_state is not None and in_doubt_write(x, program, scope, segment) is not None:
         attempt.is_unsure = True

@@ -33,10 +33,10 @@ from node.coordinator.state.flow_control.slots import (
     owners_in,
     workflow_slot_key,
 )
+from node.coordinator.state.old_levels import level_1, level_19
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
 from node.language.messages import StepError
-from node.schema.feature_levels import EARLY_SLOT_RELEASE_LEVEL, LEVEL_0_23
 from node.values.policy_keys import compute_keys_or_shared
 
 
@@ -69,13 +69,13 @@ def unavailable_slots(
 
     The count includes executions that ask for a slot in this batch. Its cost depends only on the size of the batch.
     """
-    slots, can_borrow = t.state.slots, t.state.level >= LEVEL_0_23
+    slots, can_borrow = t.state.slots, not level_19.applies(t.state)
     ended, arriving = 0, []
     for x, program, _ in t.slots_of.values():
         if x.status:
             if can_borrow:  # a borrowed slot returns to its lender, which only the index can tell
                 t.keys_to_settle += tuple(slots.forget(x.id))
-            elif t.state.level >= EARLY_SLOT_RELEASE_LEVEL:
+            elif not level_1.applies(t.state):
                 ended += slots.held_by(x, key)
         elif segment == TURN:
             if x.gate == Gate.TURN and x.starter is not None and (x.tenant, x.starter.key) == key:
@@ -117,11 +117,11 @@ def begin_fork(t: Transition, x: Execution, program: Program) -> None:
 
 def begin_again(t: Transition, x: Execution, program: Program) -> None:
     """Continue a retried or forked execution as soon as the limits of its trigger and workflow allow it."""
-    if t.state.level >= LEVEL_0_23:
+    if not level_19.applies(t.state):
         settled = (SegmentPhase.DONE, SegmentPhase.SKIPPED)
         x.phases = bytearray([each if each & PHASE_MASK in settled else 0 for each in x.phases])
         x.unresolved = x.phases.count(SegmentPhase.UNRESOLVED)
-    if t.state.level < LEVEL_0_23 or not x.unresolved:
+    if level_19.applies(t.state) or not x.unresolved:
         start_timeout(t, x)
         reopen(t, x, program, x)
     else:
@@ -183,7 +183,7 @@ def pass_gate(t: Transition, x: Execution, program: Program) -> None:
 
 def _skips_workflow_limits(state: State, x: Execution) -> bool:
     """Below feature level 20, a fork from a step ignores the limits of its workflow."""
-    return state.level < LEVEL_0_23 and x.origin is not None and x.inherited is None
+    return level_19.applies(state) and x.origin is not None and x.inherited is None
 
 
 def _apply_workflow_limits(t: Transition, x: Execution, program: Program) -> None:
@@ -259,12 +259,12 @@ def admit_after_rate(t: Transition, x: Execution, program: Program) -> None:
 
 def slots_in_use(state: State, key: SlotKey) -> int:
     """Return the number of slots in use. Below feature level 20 nothing is lent, and every holder counts."""
-    return state.slots.held(key) if state.level >= LEVEL_0_23 else len(state.slots.holders_of(key))
+    return state.slots.held(key) if not level_19.applies(state) else len(state.slots.holders_of(key))
 
 
 def open_roots(t: Transition, x: Execution, program: Program) -> None:
     """Open the root scope of an execution that may begin."""
-    if x.inherited is not None or ((x.generation or x.origin) and t.state.level >= LEVEL_0_23):
+    if x.inherited is not None or ((x.generation or x.origin) and not level_19.applies(t.state)):
         reopen(t, x, program, x)
         return
     for segment in program.roots[0]:

@@ -32,10 +32,13 @@ from node.coordinator.state.executions.execution import (
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import SegmentResult
-from node.schema.feature_levels import ANALYTICS_LEVEL, IN_DOUBT_WRITES_LEVEL, LEVEL_0_23
+from node.schema.feature_levels import (
+    LEVEL_0_22,
+)
 
 
 def leave_active(t: Transition, x: Execution, program: Program, attempt: Attempt) -> None:
@@ -67,7 +70,7 @@ def unpark(t: Transition, x: Execution, scope: Scope, attempt: Attempt, *, fired
         count_wait(x, attempt.stage, -1, t.now)
         if attempt.stage == Stage.CHILD:
             add_active_time(t, x, scope, attempt)
-    if t.state.level >= ANALYTICS_LEVEL:
+    if not level_1.applies(t.state):
         attempt.note_wait(t.now)
     if t.slots_of:
         t.mark_slot_changed(x, scope, attempt.segment)
@@ -116,7 +119,7 @@ def close_attempt(
     if (scope.body or scope.kept or scope.doubts) and phase == SegmentPhase.DONE:
         if scope.kept:
             discard_loop_progress(t, x, scope, segment)
-        if scope.body and IN_DOUBT_WRITES_LEVEL <= t.state.level < LEVEL_0_23 and program.writes[segment]:
+        if scope.body and t.state.level == LEVEL_0_22 and program.writes[segment]:
             end = key_suffix(x, program, scope, attempt)
             scope.doubts = scope.doubts or {}
             scope.doubts[segment] = end  # in case the whole body reruns; see `save_partial_iteration`

@@ -1,4 +1,4 @@
-"""Business keys, delayed starts, and the `debounce` and `batch` policies. From feature level 20.
+"""Business keys, delayed starts, and the `debounce` and `batch` policies.
 
 Before admission.py, a start passes up to three gates:
 

@@ -39,6 +39,7 @@ from node.coordinator.state.executions.saga import Compensation, Saga
 from node.coordinator.state.executions.scopes import decided_status, has_next_step, is_compensated, scope_at
 from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
+from node.coordinator.state.old_levels import level_1, level_19
 from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
 from node.coordinator.state.state import StoredDefinition
 from node.language import codec
@@ -46,7 +47,7 @@ from node.language.input_names import misspelled_inputs
 from node.language.inputs import declared_inputs_of
 from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.control import DETACHED
-from node.schema.feature_levels import LABELS_LEVEL, LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_23, LEVEL_0_24
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.values.credentials import may_have_credentials
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
@@ -88,7 +89,7 @@ def start_child(
         return False
     attempt.name = response
     attempt.due = 0.0
-    if t.state.level >= LEVEL_0_23:
+    if not level_19.applies(t.state):
         _link_child(t, x, program, scope, attempt, response)
     park_with_timeout(t, x, scope, attempt, Stage.CHILD)
     outcome = t.read_external(LookupKind.CHILD_END, _begin_child, x, scope, attempt)
@@ -150,7 +151,7 @@ def _accept_child(
     ):
         return link.execution_id  # Only a workflow that has no effects can safely start from its beginning.
     if isinstance(chosen, str):
-        is_brief = state.level < LABELS_LEVEL and workflow is not None  # as older replicas word it
+        is_brief = level_1.applies(state) and workflow is not None  # as release 0.1.0 words it
         text = f"workflow {workflow_id!r} has no version {pin}" if is_brief else chosen
         return "workflow_not_found", text, False
     version = chosen.version
@@ -448,11 +449,11 @@ def _child_request(
     inputs, on_cancel = request.get("inputs") or {}, request.get("on_cancel") or "cancel"
     if type(workflow_id) is not str:
         raise ValueError("workflow_id must be a text")
-    if version is not None and (type(version) is not str or level < LABELS_LEVEL):
+    if version is not None and (type(version) is not str or level == LEVEL_0_1):
         if type(version) not in (float, int) or not 1 <= version < 2**53:
             raise ValueError("version must be a number of at least 1")
         version = int(version)
-    if level >= LABELS_LEVEL:
+    if level > LEVEL_0_1:
         workflow_id, version = split_name(workflow_id, version)
     if type(inputs) is not dict:
         raise ValueError("inputs must be an object")
@@ -494,6 +495,6 @@ def outcome_of(child: Execution, definition: StoredDefinition, extensions: Exten
 
 def ancestors_for(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> tuple[Ancestor, ...] | None:
     """Return the value of `Execution.ancestors` for the child that this attempt starts."""
-    if t.state.level < LEVEL_0_23:
+    if level_19.applies(t.state):
         return None
     return ancestors_of_child(x, t.state.definitions[x.plan].program, attempt.segment, scope.path)

@@ -14,8 +14,8 @@ from node.coordinator.state.effects import CommandRefused, CommandResponse, Star
 from node.coordinator.state.executions.idempotency_table import SENDER_KEY_SUFFIX, DedupeRecord
 from node.coordinator.state.executions.key_index import BusinessKey
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State
-from node.schema.feature_levels import LEVEL_0_23
 
 
 class KeyedRequest(Protocol):
@@ -140,7 +140,7 @@ def _joined_key(command: KeyedRequest) -> tuple[str, str]:
 def _remember(state: State, key: tuple[str, str], execution_id: str, digest: bytes) -> None:
     keys, number = state.dedupe, state.accepted
     order = keys.order.get(key[0], ())
-    if order and state.level >= LEVEL_0_23:  # A start that joins an execution has no number of its own.
+    if order and not level_19.applies(state):  # A start that joins an execution has no number of its own.
         number = max(number, keys[order[-1]].number + 1)
     keys.add(key, DedupeRecord(execution_id, digest, state.now, number))
     if key[0].endswith(SENDER_KEY_SUFFIX):

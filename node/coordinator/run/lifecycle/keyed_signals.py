@@ -1,4 +1,4 @@
-"""Signals that are addressed to a business key instead of an execution. From feature level 20."""
+"""Signals that are addressed to a business key instead of an execution."""
 
 from __future__ import annotations
 

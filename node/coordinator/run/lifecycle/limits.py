@@ -27,9 +27,9 @@ from node.coordinator.state.flow_control.slots import (
     rule_at,
     workflow_name,
 )
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State, index_slots
 from node.language.messages import StepError
-from node.schema.feature_levels import LEVEL_0_23
 
 
 def settle_slots(t: Transition) -> None:
@@ -111,7 +111,7 @@ def _admit(t: Transition, candidate: _Candidate) -> None:
 def admit_waiters(t: Transition, key: SlotKey) -> None:
     """Assign the free slots of a key to its waiters. The next pass of `settle_slots` adds them to the index."""
     state = t.state
-    if state.level >= LEVEL_0_23:
+    if not level_19.applies(state):
         _lend(t, key)
     free = -slots_in_use(state, key)
     ending: int | None = None
@@ -184,7 +184,7 @@ def give_slot(t: Transition, x: Execution, program: Program, scope: Scope, attem
 def _slots_ending(state: State, key: SlotKey) -> int:
     """Return the number of slots that will be free once the executions that are ending have ended."""
     holders = state.slots.holders_of(key)
-    if state.level < LEVEL_0_23:
+    if level_19.applies(state):
         found = [state.executions.get(holder[3]) for holder in holders]
         return sum(x is not None and x.ending != "" for x in found)
     live = [holder for holder in holders if holder[3] in state.executions]
@@ -244,7 +244,7 @@ def _cancel_oldest(t: Transition, key: SlotKey, by: Execution, rule: SlotRule | 
         x = state.executions.get(holder[3])
         if x is None or decided_status(x) or x is by:
             continue
-        if state.level >= LEVEL_0_23 and not (
+        if not level_19.applies(state) and not (
             _is_in_scope(x, by, rule) and _may_cancel(state, key, holder, x, by)
         ):
             must_queue = True

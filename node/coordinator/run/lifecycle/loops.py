@@ -47,16 +47,10 @@ from node.coordinator.state.executions.execution import (
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_doomed, parent_scope, partial_body_bytes, spawn_values
+from node.coordinator.state.old_levels import level_1, level_19
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language import codec
 from node.language.messages import SegmentResult, Spawn, StepError
-from node.schema.feature_levels import (
-    INHERITED_DOUBT_LEVEL,
-    LEVEL_0_23,
-    LONG_LOOPS_LEVEL,
-    LOOP_CHECKS_LEVEL,
-    RESUMABLE_LOOPS_LEVEL,
-)
 from node.values.references import array_of
 
 _OUTER: Final = codec.encode("outer")
@@ -84,7 +78,7 @@ def start_loop(
     resumes = progress is not None and progress.digest == spawn.digest and len(progress.results) in (count, 0)
     lost = is_lost(x, program, attempt.segment, scope.path)
     if lost or (
-        not resumes and t.state.level >= LEVEL_0_23 and would_repeat(x, program, scope, attempt.segment)
+        not resumes and not level_19.applies(t.state) and would_repeat(x, program, scope, attempt.segment)
     ):
         error = (lost_progress if lost else changed_items)(program.first_steps[attempt.segment])
         drop_resume(t, x, attempt)
@@ -100,17 +94,10 @@ def start_loop(
         attempt.number += 1
         _give_outcome(t, x, program, scope, attempt, progress.outcome, spawn.digest, count)
         return
-    too_long = _too_long(t, x, program, scope, attempt, spawn, progress.results.count(b""))
-    if too_long is not None and t.state.level < LONG_LOOPS_LEVEL:
-        fail_permanently(t, x, program, scope, attempt, too_long, None)
-        return
+    is_too_long = _is_too_long(t, x, program, scope, attempt, spawn, progress.results.count(b""))
     if attempt.resume is None:
         attempt.items_before = 0  # a restart reuses the same paths and keys
-        if (
-            attempt.failures
-            or attempt.generation
-            or (attempt.is_unsure and t.state.level >= INHERITED_DOUBT_LEVEL)
-        ):
+        if attempt.failures or attempt.generation or (attempt.is_unsure and not level_1.applies(t.state)):
             x.loops_again += 1  # fences late reports from the earlier iterations
     if resumes and scope.kept is not None:
         del scope.kept[attempt.segment]  # its bytes now count as the loop's
@@ -136,8 +123,8 @@ def start_loop(
         digest=spawn.digest,
         begun=progress.begun,
         begun_bytes=progress.begun_bytes,
-        is_summed=too_long is not None or is_summarized(scope),
-        size=sum(map(len, progress.results)) if t.state.level >= LONG_LOOPS_LEVEL else 0,
+        is_summed=is_too_long or is_summarized(scope),
+        size=sum(map(len, progress.results)) if not level_1.applies(t.state) else 0,
         is_bare=spawn.is_bare,
         keys=spawn.keys,
     )
@@ -172,30 +159,20 @@ def items_to_run(scope: Scope, attempt: Attempt, computed: Spawn) -> Spawn:
     return computed if progress.spawn is None else replace(progress.spawn, step=computed.step)
 
 
-def _too_long(
+def _is_too_long(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn, count: int
-) -> StepError | None:
-    """Return an error if the journal cannot hold all items, even if nothing else is added to it.
-
-    Such a loop is summarized in the journal. Below feature level 3, it fails with this error before it has any effects.
-    """
+) -> bool:
+    """Return whether the journal cannot hold all items, even if nothing else is added. The loop is then summarized."""
     body, most = program.segments[attempt.segment].body, t.state.limits.journal_max
     # The rounds of a `while_loop` come one by one.
-    if body is None or count < 2 or t.state.level < LOOP_CHECKS_LEVEL:
-        return None
-    if t.state.level >= LONG_LOOPS_LEVEL:
-        most = most // 2 if scope.body else summary_threshold(t)  # the other half is for enclosing loops
+    if body is None or count < 2 or level_1.applies(t.state):
+        return False
+    most = most // 2 if scope.body else summary_threshold(t)  # the other half is for enclosing loops
     each = max(program.min_journal_entries(body), _FAILED_ENTRIES)
     left = most - len(x.journal) - 1
     may_fail = min(count, spawn.tolerated_failures, max(left, 0) // _FAILED_ENTRIES)
     fitting = may_fail + max(left - may_fail * _FAILED_ENTRIES, 0) // each
-    if program.scope_size.get(body, 0) == 0 or count <= fitting:
-        return None
-    text = (
-        f"the loop has {count} items, and the history of the execution has room for {fitting}: each takes {each} of "
-        f"its {most} entries (limit journal_max); hand parts of the items to sub_workflow steps, which have their own"
-    )
-    return StepError("history_too_long", text, program.plan.step_ids[spawn.step], retryable=False)
+    return program.scope_size.get(body, 0) > 0 and count > fitting
 
 
 def _advance_loop(
@@ -227,14 +204,14 @@ def _advance_loop(
         if (
             len(x.journal) > summary_threshold(t)
             and not loop.is_summed
-            and t.state.level >= LONG_LOOPS_LEVEL
+            and not level_1.applies(t.state)
             and len(loop.items) > 1
         ):
             loop.is_summed = True  # the journal has grown more than expected
             record_loop_progress(t, x, program, scope, attempt, loop, is_due=True)
         saved_body = loop.begun.pop(index, None) if loop.begun else None
         path = (*scope.path, attempt.items_before + index)
-        chosen: list[int] | None = [] if t.state.level >= RESUMABLE_LOOPS_LEVEL else None
+        chosen: list[int] | None = [] if not level_1.applies(t.state) else None
         child = saved_body or LoopBody(body, path, bytearray(size), size, {}, {}, {}, None, chosen=chosen)
         if saved_body is None and x.retry_state is not None:
             child.loop_edits = x.retry_state.loop_edits
@@ -276,7 +253,7 @@ def _give_outcome(
 ) -> None:
     """Resume the loop step with its outcome after all items have ended."""
     attempt.items_before += count
-    if t.state.level >= RESUMABLE_LOOPS_LEVEL:
+    if not level_1.applies(t.state):
         attempt.digest = digest
     resume_step(t, x, program, scope, attempt, outcome)
 
@@ -296,7 +273,7 @@ def body_ended(
 ) -> None:
     """Handle a loop body that has completed, or has failed and has nothing running."""
     inside = list(subtree(t, x, program, scope))
-    if error is not None and t.state.level >= RESUMABLE_LOOPS_LEVEL:
+    if error is not None and not level_1.applies(t.state):
         for each in reversed(inside[1:]):
             save_stopped_iteration(t, x, program, each)
     for each in inside:
@@ -310,12 +287,12 @@ def body_ended(
     segment = program.loop_of[scope.body]
     attempt = parent.attempts.get(segment) if parent is not None else None
     if parent is None or attempt is None or attempt.loop is None:
-        if t.state.level >= RESUMABLE_LOOPS_LEVEL:
+        if not level_1.applies(t.state):
             save_stopped_iteration(t, x, program, scope)
         return  # the loop itself is ending
     loop, index = attempt.loop, scope.path[-1] - attempt.items_before
     loop.results[index] = result
-    if t.state.level >= LONG_LOOPS_LEVEL:  # older versions do not count this, so it starts with the level
+    if not level_1.applies(t.state):
         loop.size += len(result)
     t.count_bytes(x, len(result))
     loop.running -= 1
@@ -326,7 +303,7 @@ def body_ended(
         if may_continue_loop(t, loop):
             loop.failed_at = loop.failed_at or []
             loop.failed_at.append(index)
-            if t.state.level >= RESUMABLE_LOOPS_LEVEL and has_progress(scope):
+            if not level_1.applies(t.state) and has_progress(scope):
                 save_partial_iteration(t, x, program, loop, index, scope)
     if loop.is_summed:
         record_loop_progress(t, x, program, parent, attempt, loop)
@@ -342,7 +319,7 @@ def body_ended(
 
 
 def _is_too_large(t: Transition, loop: LoopState) -> bool:
-    return loop.size > t.state.limits.loop_results_bytes_max and t.state.level >= LONG_LOOPS_LEVEL
+    return loop.size > t.state.limits.loop_results_bytes_max and not level_1.applies(t.state)
 
 
 def _too_large(t: Transition, program: Program, attempt: Attempt, loop: LoopState) -> StepError:

@@ -36,10 +36,10 @@ from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import PERSON, RESTARTED
 from node.coordinator.state.executions.scopes import is_stopping
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.state import State
 from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.approval_forms import REMIND_S_MIN
-from node.schema.feature_levels import ERROR_PORT_VARIABLES_LEVEL
 from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE, is_object
 
 
@@ -120,7 +120,7 @@ def apply_result(
 
 def _pause_for(state: State, wait: Wait) -> AttemptPause | None:
     for pause in state.extensions[AttemptPause]:
-        if wait.kind == pause.wait_kind and state.level >= pause.feature_level:
+        if wait.kind == pause.wait_kind:
             return pause
     return None
 
@@ -140,7 +140,7 @@ def _store_outputs(
     t.count_bytes(x, size)
     if result.state is None or attempt.is_cancelled:
         return
-    if result.error is None or t.state.level < ERROR_PORT_VARIABLES_LEVEL:
+    if result.error is None or level_1.applies(t.state):
         store_shared_state(t, x, scope, result.state)
 
 

@@ -46,13 +46,13 @@ from node.coordinator.state.executions.scopes import (
     parent_scope,
     scopes_of,
 )
+from node.coordinator.state.old_levels import level_1, level_19
 from node.coordinator.state.retention_rules import RetentionRule
 from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
 from node.language.durations import format_duration
 from node.language.messages import StepError
 from node.language.v2.steps.control import DETACHED
-from node.schema.feature_levels import LEVEL_0_23, RESUMABLE_LOOPS_LEVEL
 
 _CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
 
@@ -159,7 +159,7 @@ def _is_abandoned(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -
 
 def _is_continuable_child(t: Transition, x: Execution) -> bool:
     """A cancelled child retains its progress, because a retry of its parent continues it."""
-    return x.parent is not None and t.state.level >= LEVEL_0_23
+    return x.parent is not None and not level_19.applies(t.state)
 
 
 def settle(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
@@ -205,7 +205,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     state = t.state
     definition = state.definitions[x.plan]
     may_continue = status == "failed" or (status == "cancelled" and _is_continuable_child(t, x))
-    if may_continue and state.level >= RESUMABLE_LOOPS_LEVEL:
+    if may_continue and not level_1.applies(state):
         for scope in reversed(list((x.scopes or {}).values())):  # innermost first
             save_stopped_iteration(t, x, definition.program, scope)
     state.held -= x.held
@@ -319,7 +319,7 @@ def wait_for_stopping_child(t: Transition, x: Execution, scope: Scope, attempt: 
 
     The attempt then counts as active until the child has ended.
     """
-    if x.ending != "cancelled" or t.state.level < LEVEL_0_23:
+    if x.ending != "cancelled" or level_19.applies(t.state):
         return False
     if not t.read_external(LookupKind.CHILD_WRITES, _child_is_writing, x, scope, attempt):
         return False
@@ -356,7 +356,7 @@ def abandon_or_cancel_child(t: Transition, child_id: str) -> None:
     if child is None or decided_status(child) or child.parent is None or child.parent.on_cancel != "cancel":
         return
     t.touch(child)
-    child.stopped_by_parent = t.state.level >= LEVEL_0_23
+    child.stopped_by_parent = not level_19.applies(t.state)
     text = f"cancelled: execution {child.parent.id}, which started it, waits for it no more"
     child.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
     program = t.state.definitions[child.plan].program

@@ -7,9 +7,9 @@ from sys import intern
 from node.coordinator.run.extension_points import VersionRouter
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
-from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import VersionPin
 
 
@@ -27,7 +27,7 @@ def record_routing(t: Transition, x: Execution, label: str, draw: int) -> None:
     `label` is "" if the execution was started by version number.
     """
     state = t.state
-    if state.level < LABELS_LEVEL:
+    if level_1.applies(state):
         return
     x.label, x.draw = intern(label), draw
     if label and state.workflows.releasing:

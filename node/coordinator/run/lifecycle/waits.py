@@ -40,11 +40,11 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry, o
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
 from node.coordinator.state.flow_control.keyed_state import Key, KeyedLimitExceeded, owned_key, shared_key
+from node.coordinator.state.old_levels import level_1, level_19
 from node.language import codec
 from node.language.durations import format_duration
 from node.language.messages import ControlPlan, StepError, Wait
 from node.language.v2.steps.tags import SET_TAGS, tags_max, why_tags_invalid
-from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 
 _FOUND: Final = b"\x82\xa5found\xc3\xa5value"
 _NOT_FOUND: Final = b"\x82\xa5found\xc2\xa5value\xc0"
@@ -65,7 +65,7 @@ def begin_wait(
     if wait.kind in _KEYED_WAITS:
         if not _handle_keyed_wait(t, x, program, scope, attempt, wait):
             return
-    elif wait.kind == SET_TAGS and t.state.level >= LEVEL_0_23:
+    elif wait.kind == SET_TAGS and not level_19.applies(t.state):
         if refusal := _set_tags(x, wait):
             refuse_wait(t, x, program, scope, attempt, wait, *refusal)
         else:
@@ -87,7 +87,7 @@ def begin_wait(
         attempt.due = t.now + wait.duration_s if wait.duration_s is not None else 0.0
         if (
             wait.data is not None
-            and t.state.level >= EXTENDED_FIELDS_LEVEL
+            and not level_1.applies(t.state)
             and program.plan.step_types[wait.step] == APPROVAL
         ):
             attempt.approvers = wait.data

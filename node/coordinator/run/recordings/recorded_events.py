@@ -141,14 +141,14 @@ class ChildEnded(_StepEvent, tag=7):
     """The child execution that a step waits for has ended."""
 
     outcome: bytes
-    is_in_doubt: bool = False  # a write of the child may be in doubt; from feature level 20
-    is_completed: bool = False  # from feature level 20, like the next fields
+    is_in_doubt: bool = False  # a write of the child may be in doubt
+    is_completed: bool = False
     has_compensations: bool = False
     problem: str = ""  # why its writes are not all compensated
 
 
 class ChildSettled(RecordedEvent, tag=14):
-    """The child execution that the cleanup waits for has ended. From feature level 20."""
+    """The child execution that the cleanup waits for has ended."""
 
     outcome: bytes | None = None  # if it has completed
     has_compensations: bool = False

@@ -40,10 +40,10 @@ from node.coordinator.state.executions.execution import (
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import NEEDS_IMAGE
 from node.coordinator.state.executions.scopes import times_migrated
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.language.messages import SegmentResult
-from node.schema.feature_levels import RECORDING_LEVEL
 
 PendingImage = tuple[Execution, int, int, bool, InheritedValues | None]
 """An image to take when the current command ends.
@@ -111,7 +111,7 @@ class Recorder:
 
         `is_plain` means that it need not wait for admission.
         """
-        if self.state.level < RECORDING_LEVEL:
+        if level_1.applies(self.state):
             return
         in_force = self.state.rules()
         x.recording, x.rules = x.number, in_force.mark

@@ -38,21 +38,18 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Scop
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_stopping, size_of
+from node.coordinator.state.old_levels import level_1, level_19
 from node.language import codec
 from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError, Wait
 from node.language.mocks.sample_steps import ENDS_TEST_RUN
 from node.language.v2.steps.control import error_value
 from node.schema.feature_levels import (
-    ERROR_PORT_VARIABLES_LEVEL,
-    LEVEL_0_23,
     LEVEL_0_24,
-    LOOP_FAILURE_ATTRIBUTION_LEVEL,
-    TEMPLATES_LEVEL,
 )
 from thaiyyal._backoff import backoff_s
 
 HANDED_OVER: Final = "handed_over"
-"""The code of a planned loss, when a node leaves. It counts against no limit. From feature level 14 on."""
+"""The code of a planned loss, when a node leaves. It counts against no limit."""
 _UNKNOWN_OUTCOME_TEXT: Final = "it is not known whether the step took effect"
 RETRY_AFTER_S_MAX: Final = 86_400
 """The longest delay that a service can request. It covers a daily quota. Changing it changes a rule of `apply`."""
@@ -92,7 +89,7 @@ def fail_attempt(
         attempt.is_unsure = True
         note_failure(t, program, attempt, error, attempt.failures + 1)
         delay = retry_delay_s(_IN_DOUBT_RETRY_POLICY, attempt.lost, _chance(t, x, scope, attempt))
-        if t.state.level >= LEVEL_0_23:
+        if not level_19.applies(t.state):
             delay += _requested_delay_s(result)
         _retry(t, x, program, scope, attempt, error, delay, attempt.failures + 1)
         return
@@ -109,7 +106,7 @@ def fail_attempt(
     delay = retry_delay_s(policy, attempt.failures, _chance(t, x, scope, attempt))
     if requested_s := _requested_delay_s(result):
         step_types = [program.plan.step_types[step] for step in program.segments[attempt.segment].steps]
-        if t.state.level < LEVEL_0_23 or "http" in step_types:
+        if level_19.applies(t.state) or "http" in step_types:
             delay = max(delay, min(requested_s, policy.max_interval_s, _HTTP_RETRY_AFTER_S_MAX))
         else:  # The policy's delay is added, so that its jitter spreads steps that were all told the same time.
             delay += requested_s
@@ -273,11 +270,9 @@ def fail_permanently(
     # only the last step of a segment has error edges; a loop is the first of its segment
     blamed = program.last_steps[attempt.segment]
     is_its_own = (
-        (len(plan.steps) == 1 or t.state.level < LOOP_FAILURE_ATTRIBUTION_LEVEL)
-        if is_loop
-        else error.node in (None, blamed)
+        (len(plan.steps) == 1 or level_1.applies(t.state)) if is_loop else error.node in (None, blamed)
     )
-    ends_test_run = error.type == ENDS_TEST_RUN and t.state.level >= TEMPLATES_LEVEL
+    ends_test_run = error.type == ENDS_TEST_RUN
     is_handled = bool(plan.error_edges) and is_its_own and not ends_test_run
     if result is not None and attempt.resume is not None and attempt.resume.startswith(RECEIVED):
         # The steps failed on this signal, so a manual retry waits for a corrected one.
@@ -303,7 +298,7 @@ def fail_permanently(
         add_journal_entry(t, x, program, scope, failed)
     drop_edit(t, x, attempt)
     if is_handled:
-        if result is not None and result.state is not None and t.state.level >= ERROR_PORT_VARIABLES_LEVEL:
+        if result is not None and result.state is not None and not level_1.applies(t.state):
             store_shared_state(t, x, scope, result.state)
         _handle_failure(t, x, program, scope, attempt, error, plan, result.error_response if result else None)
         return

@@ -27,64 +27,16 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Loop
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import InDoubtWrite, RetainedKey, lost_key, place_key
+from node.coordinator.state.old_levels import level_1, level_19
 from node.language.messages import StepError
 from node.schema.feature_levels import (
-    CONNECTIONS_LEVEL,
-    IN_DOUBT_WRITES_LEVEL,
-    INHERITED_DOUBT_LEVEL,
+    LEVEL_0_1,
     LEVEL_0_23,
     LEVEL_0_24,
 )
 
 REPEATABLE_S: Final = 23 * 3600
 """How long an in-doubt write stays repeatable. Services retain a key for at least a day after the attempt began."""
-_NOT_SENT: Final = frozenset(
-    {
-        "limit_exceeded",
-        "no_leader",
-        "not_taken",
-        "payload_lost",
-        "plan_unavailable",
-        "pool_closed",
-        "runner_died",
-        "runner_hung",
-        "runner_replaced",
-        "schedule_to_start",
-        "seal_broken",
-        "task_too_large",
-        "task_unreadable",
-        "url_refused",
-    }
-)
-"""Error codes of attempts that never reached the service, and so say nothing about earlier attempts.
-
-The same applies to a status such as 503, which often comes from a proxy.
-"""
-_REQUEST_NOT_BUILT: Final = frozenset(
-    {
-        "erased",
-        "expression",
-        "expression_limit",
-        "http_client_unknown",
-        "http_not_allowed",
-        "invalid_data",
-        "no_case",
-        "no_http_client",
-        "no_input",
-        "secret_denied",
-        "secret_missing",
-        "secret_place_invalid",
-        "secret_unusable",
-        "step_refused",
-        "store_unknown",
-        "subject_invalid",
-        "unknown_step_type",
-        "wrong_type",
-    }
-)
-"""More such codes, from feature level 10. After a migration, a step may fail to build a request that it
-sent before.
-"""
 _NOT_CONNECTED: Final = frozenset(
     {
         "address_refused",
@@ -95,25 +47,14 @@ _NOT_CONNECTED: Final = frozenset(
         "package_missing",
     }
 )
-"""More such codes, from feature level 11, for the steps of packages."""
+"""Error codes of packages' steps that did not reach their service."""
 
 
 def leaves_doubt(level: int, program: Program, attempt: Attempt, error: StepError) -> bool:
     """Return whether a write may have taken effect under the attempt's key, after its last try ended with `error`."""
     if level >= LEVEL_0_23 and program.writes[attempt.segment]:
         return attempt.is_unsure or may_have_taken_effect(error, program.last_steps[attempt.segment])
-    return left_doubt_before_0_23(level, attempt.is_unsure, error)
-
-
-def left_doubt_before_0_23(level: int, was_in_doubt: bool, error: StepError) -> bool:
-    """The rule of feature levels below 20, in which a later refusal could end the doubt."""
-    is_silent = (
-        error.code in _NOT_SENT
-        or (error.code == "http_status" and error.retryable)
-        or (error.code in _REQUEST_NOT_BUILT and level >= INHERITED_DOUBT_LEVEL)
-        or (error.code in _NOT_CONNECTED and level >= CONNECTIONS_LEVEL)
-    )
-    return level >= IN_DOUBT_WRITES_LEVEL and (error.code in UNKNOWN_OUTCOME or (was_in_doubt and is_silent))
+    return level > LEVEL_0_1 and level_19.leaves_doubt(attempt.is_unsure, error, UNKNOWN_OUTCOME)
 
 
 def is_still_unreachable(attempt: Attempt, error: StepError) -> bool:
@@ -179,7 +120,7 @@ def note_error(
 
     A loss may be noticed only after a long outage, so the doubt then dates from when the attempt became ready.
     """
-    if t.state.level < LEVEL_0_23 or not program.writes[attempt.segment]:
+    if level_19.applies(t.state) or not program.writes[attempt.segment]:
         return
     if finding_for(x, program, scope, attempt.segment):  # The task does not send the write.
         return
@@ -246,7 +187,7 @@ def note_doubt(
 
     `error` is that of the last attempt, or None if the step is stopped before its next attempt.
     """
-    if t.state.level < IN_DOUBT_WRITES_LEVEL or not program.writes[attempt.segment]:
+    if level_1.applies(t.state) or not program.writes[attempt.segment]:
         return
     if (
         error is None

@@ -12,10 +12,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
-from node.coordinator.run.retries.in_doubt_writes import key_suffix, left_doubt_before_0_23
+from node.coordinator.run.retries.in_doubt_writes import key_suffix
 from node.coordinator.run.retries.loop_progress import is_loop
 from node.coordinator.run.retries.retry_tracking import Path, mark_lost, retry_state_of
-from node.coordinator.run.retries.write_errors import is_undeclared_failure, may_have_taken_effect
+from node.coordinator.run.retries.write_errors import (
+    UNKNOWN_OUTCOME,
+    is_undeclared_failure,
+    may_have_taken_effect,
+)
 from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Execution,
@@ -35,8 +39,9 @@ from node.coordinator.state.executions.retry_state import (
     place_key,
 )
 from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 Place = tuple[int, Path]  # (segment, loop path)
 
@@ -102,7 +107,7 @@ class _Journal:
             suffix = f":g{self._generation}" if self._generation else ""
         suffix += f":r{write.redrives}" if write.redrives else ""
         if entry.error is not None:
-            write.was_in_doubt = left_doubt_before_0_23(LEVEL_0_23 - 1, write.was_in_doubt, entry.error)
+            write.was_in_doubt = level_19.leaves_doubt(write.was_in_doubt, entry.error, UNKNOWN_OUTCOME)
             if may_have_taken_effect(entry.error, self._program.last_steps[entry.segment]):
                 write.in_doubt_suffix = suffix
             elif is_undeclared_failure(entry.error, self._program.last_steps[entry.segment]):
@@ -122,7 +127,7 @@ class _Journal:
 
 def with_retry_state(state: State, x: Execution, program: Program) -> Execution:
     """Return `x`, or a copy with derived retry state if `x` has none. Readers use this, because it changes nothing."""
-    if (not x.has_retry_state and state.level >= LEVEL_0_23) or _unrecorded_keys(state, x, program):
+    if (not x.has_retry_state and not level_19.applies(state)) or _unrecorded_keys(state, x, program):
         x = decode_execution(encode_execution(x))
         derive_retry_state(state, x, program)
         derive_retained_keys(state, x, program)
@@ -155,7 +160,7 @@ def _unrecorded_keys(state: State, x: Execution, program: Program) -> dict[str, 
 
 def derive_retry_state(state: State, x: Execution, program: Program) -> None:
     """Give `x` its retry state if it started at an earlier feature level. Existing entries are retained."""
-    if x.has_retry_state or state.level < LEVEL_0_23:
+    if x.has_retry_state or level_19.applies(state):
         return
     x.has_retry_state = True
     journal = _Journal(x, program)

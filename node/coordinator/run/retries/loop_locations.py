@@ -10,8 +10,9 @@ from node.coordinator.run.encoded_values import item_text
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Scope
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.old_levels import level_1
 from node.language.messages import StepError
-from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.credentials import mask_credentials
 
 _ITEM_CHARS_MAX: Final = 1000
@@ -22,7 +23,7 @@ def with_loop_location(
     t: Transition, program: Program, scope: Scope, error: StepError, step: str
 ) -> StepError:
     """Add the current loop item and location to an error that does not have them yet."""
-    if scope.body == 0 or error.path or t.state.level < EXTENDED_FIELDS_LEVEL:
+    if scope.body == 0 or error.path or level_1.applies(t.state):
         return error
     item = error.item if len(error.item) <= _ITEM_CHARS_MAX else ""
     if not item and scope.item is not None:

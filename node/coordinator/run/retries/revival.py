@@ -24,8 +24,8 @@ from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import RetryState
 from node.coordinator.state.executions.scopes import values_of
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State, StoredDefinition
-from node.schema.feature_levels import LEVEL_0_23
 
 
 def why_values_are_gone(state: State, x: Execution, *more: bytes) -> str:
@@ -61,7 +61,7 @@ def loop_has_written(state: State, x: Execution, program: Program, scope: Scope,
 
     Below feature level 20, an iteration with a failed child or a 504 left no progress, so the retry state counts too.
     """
-    if state.level < LEVEL_0_23 or not program.has_effects[segment] or not is_loop(program, segment):
+    if level_19.applies(state) or not program.has_effects[segment] or not is_loop(program, segment):
         return False
     if would_repeat(x, program, scope, segment):
         return True

@@ -23,7 +23,7 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_doomed, parent_scope, partial_body_bytes, spawn_values
-from node.schema.feature_levels import LEVEL_0_23, LOOP_CHECKS_LEVEL, RESUMABLE_LOOPS_LEVEL
+from node.coordinator.state.old_levels import level_1, level_19
 
 STORED_ITEMS_BYTES_MAX: Final = 8 * 1024 * 1024
 """The largest list of items that a failed loop stores. With a larger one, a retry must compute the same items."""
@@ -40,9 +40,7 @@ def drop_loop(t: Transition, x: Execution, attempt: Attempt, loop: LoopState) ->
 def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attempt, loop: LoopState) -> None:
     """Drop a failed loop as `drop_loop` does, but save its progress for a retry."""
     drop_loop(t, x, attempt, loop)
-    if not may_continue_loop(t, loop) or (
-        t.state.level < RESUMABLE_LOOPS_LEVEL and (scope.body or not any(loop.results))
-    ):
+    if not may_continue_loop(t, loop) or (level_1.applies(t.state) and (scope.body or not any(loop.results))):
         return
     for index in loop.failed_at or ():
         loop.results[index] = b""
@@ -52,7 +50,7 @@ def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attem
     scope.kept = scope.kept or {}
     scope.kept[attempt.segment] = progress
     program = t.state.definitions[x.plan].program
-    if loop.digest and t.state.level >= LEVEL_0_23 and program.has_effects[attempt.segment]:
+    if loop.digest and not level_19.applies(t.state) and program.has_effects[attempt.segment]:
         # The progress of running iterations is added later, by `save_stopped_iteration`.
         may_have_written = loop.running > 0 or would_repeat(x, program, scope, attempt.segment)
         if may_have_written and sum(map(len, loop.items)) <= STORED_ITEMS_BYTES_MAX:
@@ -62,7 +60,7 @@ def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attem
 
 def may_continue_loop(t: Transition, loop: LoopState) -> bool:
     """Below feature level 20, the progress of a `while_loop`, which has no digest, is not stored."""
-    return bool(loop.digest) or t.state.level >= LEVEL_0_23
+    return bool(loop.digest) or not level_19.applies(t.state)
 
 
 def save_outcome(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
@@ -90,7 +88,7 @@ def _has_inherited_child(t: Transition, x: Execution, scope: Scope, attempt: Att
     """Return whether a fork stops a step before it has read the outcome of its origin's child."""
     program, segment = t.state.definitions[x.plan].program, attempt.segment
     return (
-        t.state.level >= LEVEL_0_23
+        not level_19.applies(t.state)
         and segment in (scope.inherited or ())
         and program.plan.step_types[program.segments[segment].steps[0]] == "sub_workflow"
         and child_link(x, program, segment, scope.path) is None
@@ -99,7 +97,7 @@ def _has_inherited_child(t: Transition, x: Execution, scope: Scope, attempt: Att
 
 
 def _is_irreplaceable(t: Transition, x: Execution, attempt: Attempt, outcome: bytes) -> bool:
-    if t.state.level < LEVEL_0_23:
+    if level_19.applies(t.state):
         return False
     program, segment = t.state.definitions[x.plan].program, attempt.segment
     if attempt.is_cancelled:
@@ -125,7 +123,7 @@ def discard_loop_progress(t: Transition, x: Execution, scope: Scope, segment: in
 
 def restart_with_edit(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
     """Let a failed loop whose input was edited start from its beginning, with new keys. It has not written."""
-    if t.state.level >= LEVEL_0_23 and is_loop(program, segment):
+    if not level_19.applies(t.state) and is_loop(program, segment):
         discard_loop_progress(t, x, scope, segment)
         retry_state_of(x).loop_edits += 1
 
@@ -175,7 +173,7 @@ def save_partial_iteration(
     """
     saved = strip_for_retry(program, scope)
     if loop.begun_bytes + partial_body_bytes(saved) > t.state.limits.loop_results_bytes_max:
-        if t.state.level >= LEVEL_0_23 and has_finished_effects(program, scope):
+        if not level_19.applies(t.state) and has_finished_effects(program, scope):
             mark_lost(x, program.first_steps[program.loop_of[scope.body]], scope.path[:-1])
         size = len(scope.phases)
         saved = LoopBody(
@@ -190,7 +188,7 @@ def save_partial_iteration(
 def strip_for_retry(program: Program, scope: LoopBody) -> LoopBody:
     """Reduce a body in place to the fields that a retry needs, and return it."""
     if scope.chosen is None and any(program.chooses[s] for s in program.bodies[scope.body].segments):
-        # started below feature level 3, so its branches are unknown
+        # started at feature level 1, so its branches are unknown
         scope.phases = bytearray(len(scope.phases))
     scope.attempts, scope.joins, scope.item, scope.failed = {}, {}, None, None
     scope.item_keys = None
@@ -200,7 +198,7 @@ def strip_for_retry(program: Program, scope: LoopBody) -> LoopBody:
 def late_result(t: Transition, program: Program, scope: Scope) -> bytes | None:
     """Return the result of a body that was being stopped but completed anyway, or None."""
     if (
-        t.state.level < LOOP_CHECKS_LEVEL
+        level_1.applies(t.state)
         or scope.unresolved
         or any(p & PHASE_MASK == SegmentPhase.FAILED for p in scope.phases)
     ):

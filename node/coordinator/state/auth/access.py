@@ -32,7 +32,6 @@ class Quota(Struct, array_like=True, frozen=True):
     tasks_queued_max: int | None = None
     state_bytes_max: int | None = None
     payload_bytes_max: int | None = None  # None: only the cluster-wide limit applies
-    # From feature level 14 on:
     millicpu_max: int | None = None  # this and the next limit running tasks; None: unlimited
     memory_bytes_max: int | None = None
     share: float | None = None  # weight in fair scheduling; None: 1

@@ -45,9 +45,9 @@ class ApiToken(Struct, frozen=True, array_like=True):
     made_through: str = ""
     """The `external_creator` of the token that was used to create this one."""
     documents_only: bool = False
-    """Restricts the token to the tenant's trusted GraphQL documents. From feature level 12 on."""
+    """Restricts the token to the tenant's trusted GraphQL documents."""
     suspended: bool = False
-    """The token is rejected until an admin confirms it, after a restore or recovery. From feature level 20 on."""
+    """The token is rejected until an admin confirms it, after a restore or recovery."""
     deploys: bool = False
     """Gives the token the permission `code:deploy`. From feature level 21 on."""
 

@@ -46,7 +46,7 @@ class TemporaryGrant(Struct, array_like=True, frozen=True):
     rules: tuple[str, ...] = ()
     everywhere: bool = False  # granted by a cluster admin, so it also covers cluster-wide objects
     used_at: float = 0.0  # the holder's last call, to the minute; 0: never
-    suspended: bool = False  # without effect until an admin confirms it; from feature level 20 on
+    suspended: bool = False  # without effect until an admin confirms it
 
 
 GrantKey = tuple[str, str]

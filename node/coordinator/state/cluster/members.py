@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from node.coordinator.state.cluster.trust import Trust, trust_after_removal
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, SingleRowTable, Table
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import LEVEL_0_1
 from node.schema.resource_offer import ResourceOffer
 
 Role = Literal["voter", "worker"]
@@ -83,10 +83,10 @@ class ClusterMember(Struct, array_like=True, frozen=True):
     draining: bool = False
     key: bytes = b""  # fingerprint of the public key that it was admitted with; b"": the founder
     token: bytes = b""  # hash of the token that let it in
-    level: int = BASE_LEVEL  # the highest feature level that it supports
+    level: int = LEVEL_0_1  # the highest feature level that it supports
     paused: PauseInfo | None = None  # gets no new work, but remains a member
-    offer: ResourceOffer | None = None  # for steps with `resources`; from feature level 14 on
-    gone_by: float | None = None  # when the draining node will be shut down; from feature level 14 on
+    offer: ResourceOffer | None = None  # for steps with `resources`
+    gone_by: float | None = None  # when the draining node will be shut down
     keeps_vote: bool = False  # while it drains; from feature level 21 on
 
 

@@ -66,7 +66,7 @@ class UsageRow(Struct, array_like=True):
     bytes_in: float = 0.0
     bytes_out: float = 0.0
     calls: float = 0.0
-    occupied: dict[str, Quantities] = {}  # by node kind; this and the next need feature level 14
+    occupied: dict[str, Quantities] = {}  # by node kind
     lost: dict[str, Quantities] = {}  # the part occupied by attempts without a result
     meters: dict[str, float] = {}
 

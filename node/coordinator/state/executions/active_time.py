@@ -13,8 +13,8 @@ from node.coordinator.state.executions.deadletters import BY_POLICY
 from node.coordinator.state.executions.execution import Execution, Gate, Stage, Stopwatch
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State
-from node.schema.feature_levels import LEVEL_0_23
 
 DECLARED_STAGES: Final = frozenset({Stage.TIMER, Stage.SIGNAL, Stage.BREAKPOINT, Stage.CHILD})
 """Backoff, limits, circuit breakers and dead letters are not among these, because a worse version causes them."""
@@ -30,7 +30,7 @@ def active_s(state: State, x: Execution, now: float) -> float | None:
     if x.stopwatch is not None:
         return active_us(state, x, now) / 1e6
     if (
-        state.level >= LEVEL_0_23
+        not level_19.applies(state)
         and not x.is_timed
         and any(entry.kind in (EntryKind.WAITING, EntryKind.OPERATION) for entry in x.journal)
     ):

@@ -1,7 +1,7 @@
 """Approval requests: the content that approvers see, and the activity on each request.
 
 A request is stored on the waiting attempt, and moves to `Execution.closed` when it ends. The rules are in
-node/coordinator/run/approvals/approval_requests.py. From feature level 6 on.
+node/coordinator/run/approvals/approval_requests.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The history of a workflow function: the calls that it has made, and the events that it receives.
 
 A function must make the same calls whenever it receives the same events in the same order, so the history is enough to
-rebuild its state. Field order is the on-disk format. All of this needs feature level 20.
+rebuild its state. Field order is the on-disk format.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The completed children that a live execution may still compensate. From feature level 20.
+"""The completed children that a live execution may still compensate.
 
 Such a child is reopened from its history record, so retention must not delete that record, its definition or its
 payloads. A row stays until the child ends again, or until no ancestor can compensate it any more.

@@ -93,7 +93,7 @@ class DeadLetterTotals(Struct, array_like=True):
     expired: int = 0
     dropped: int = 0  # their execution ended for another reason
     refused: int = 0  # there were `count_max` already
-    moved: int = 0  # left with their tenant, minus those that arrived; this and the next two need level 20
+    moved: int = 0  # left with their tenant, minus those that arrived
     skipped: int = 0
     partition_number: int = 0  # set when the first tenant arrives
 

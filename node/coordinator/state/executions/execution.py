@@ -59,7 +59,7 @@ class Stage(IntEnum):
     SLOT = 20  # ready, and waits for a `concurrency` slot
     RATE = 21  # ready, and delayed by its `rate` until `due`
     BREAKER = 22  # ready, and blocked by the circuit breaker whose id is `Attempt.name`
-    BREAKPOINT = 23  # paused before a step; see `Attempt.stop`. From feature level 17 on
+    BREAKPOINT = 23  # paused before a step; see `Attempt.stop`.
     DEAD = 10  # failed permanently; `Attempt.dead` is its dead letter's number
 
 
@@ -82,8 +82,8 @@ class Gate(IntEnum):
     RATE = 2
     TURN = 3  # a concurrency slot of its trigger
     AFTER = 4  # a dependency that its trigger defines
-    BUDGET = 5  # a budget is used up; from feature level 14 on
-    WINDOW = 6  # it collects starts, for `debounce` or `batch`; this and the next two need feature level 20
+    BUDGET = 5  # a budget is used up
+    WINDOW = 6  # it collects starts, for `debounce` or `batch`
     KEY = 7  # another execution holds its business key
     DELAY = 8  # its start time has not come
 
@@ -121,7 +121,7 @@ class LoopState(Struct, array_like=True):
     size: int = 0  # bytes of its results
     is_bare: bool = False  # items are stored without their `outer`
     begun_bytes: int = 0  # of values in `begun`
-    keys: dict[str, list[str]] | None = None  # see `Spawn`; from level 20 on
+    keys: dict[str, list[str]] | None = None  # see `Spawn`
 
 
 def spawn_of(loop: LoopState) -> Spawn:
@@ -152,13 +152,11 @@ class SavedLoopProgress(Struct, array_like=True):
         None  # if the step failed after all items ended: what it receives instead of running them again
     )
     begun_bytes: int = 0  # of values in `begun`
-    spawn: Spawn | None = (
-        None  # the items to continue with, from a fork's origin; this and the next three need level 15
-    )
+    spawn: Spawn | None = None  # the items to continue with, from a fork's origin
     items_before: int = 0  # see `Attempt`
     failed_at: list[int] | None = None  # items whose failure was tolerated: they count as ended
     last_error: StepError | None = None
-    is_fallback: bool = False  # a retry that computes other items uses `spawn` or `outcome`; from level 20
+    is_fallback: bool = False  # a retry that computes other items uses `spawn` or `outcome`
 
 
 class InheritedProgress(Struct, array_like=True, frozen=True):
@@ -175,7 +173,7 @@ class InheritedProgress(Struct, array_like=True, frozen=True):
     resume: bytes | None = None  # for this and the next two, see `Attempt`
     edited: bytes | None = None
     items_before: int = 0
-    has_taken_effect: bool = False  # in the origin, so the fork does not compensate it; from level 20 on
+    has_taken_effect: bool = False  # in the origin, so the fork does not compensate it
 
 
 class BreakpointStop(Struct, array_like=True, frozen=True):
@@ -236,13 +234,11 @@ class Attempt(Struct, array_like=True):
     is_unsure: bool = False  # its earlier tries may have taken effect under the same idempotency key
     decided: list[ApprovalVote] | None = None  # the votes so far, in order
     asked: ApprovalRequest | None = None  # set while an approval waits that is more than yes or no
-    node: str | None = None  # the last node to report; this and `waits` need feature level 13
+    node: str | None = None  # the last node to report
     waits: Waits | None = None  # like `node`, held until moved to the journal
-    memory: int = 0  # raised after `out_of_memory`; 0: as in the policy. From feature level 14 on
-    stop: BreakpointStop | None = None  # from feature level 17 on
-    is_cancelled: bool = (
-        False  # it or its loop is in a cancelled part; this and the next need feature level 20
-    )
+    memory: int = 0  # raised after `out_of_memory`; 0: as in the policy.
+    stop: BreakpointStop | None = None
+    is_cancelled: bool = False  # it or its loop is in a cancelled part
     signal: str = ""  # the name of the signal in `resume`, which is returned if the step is cancelled
     heartbeat_at: float | None = None  # set while `heartbeat` is from the running attempt; from level 21 on
 
@@ -312,8 +308,8 @@ class LoopBody(_ScopeBase, array_like=True):
     doubts: dict[int, str] | None = None
     is_summed: bool = False  # its successful steps leave no journal entries
     inherited: dict[int, InheritedProgress] | None = msgspec.field(default=None, name="brought")  # by segment
-    loop_edits: int = 0  # `RetryState.loop_edits` when it started; part of its keys. From level 20
-    item_keys: dict[str, str] | None = None  # its item's policy keys, by expression; from level 20 on
+    loop_edits: int = 0  # `RetryState.loop_edits` when it started; part of its keys.
+    item_keys: dict[str, str] | None = None  # its item's policy keys, by expression
 
 
 class ParentAttempt(Struct, array_like=True, frozen=True):
@@ -324,7 +320,7 @@ class ParentAttempt(Struct, array_like=True, frozen=True):
     path: tuple[int, ...]
     attempt: int
     on_cancel: str  # cancel | abandon: what the parent's early end does to this execution
-    active_offset_us: int = 0  # the parent's active time minus this execution's; from feature level 20 on
+    active_offset_us: int = 0  # the parent's active time minus this execution's
 
 
 class Stopwatch(Struct, array_like=True, gc=False):
@@ -394,17 +390,17 @@ class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     starter: TriggerOrigin | None = None  # the trigger that started it and is notified of its end
     late_at: float = 0.0  # wall time from which its trigger counts it as late; 0: never, or reported
     started_by: tuple[str, ...] | None = (
-        None  # logins of its initiators; None if it started below feature level 5
+        None  # logins of its initiators; None if it started at feature level 1
     )
     by_admin: bool = False  # an initiator can create API tokens, and so may have several logins
     closed: list[ApprovalRequest] | None = None  # its most recent closed approval requests, oldest first
     key_rows: list[bytes] | None = None  # its own, then those of its fork origins; None if it needs no keys
-    label: str = ""  # the label it was started by; this and the next two need feature level 10
+    label: str = ""  # the label it was started by
     draw: int = NO_DRAW  # selects its and its children's version in releases; default: from its id
     release: int = 0  # number of the canary release that has not counted it yet
-    is_migrating: bool = False  # suspends dispatching; this and the next need level 10
+    is_migrating: bool = False  # suspends dispatching
     migrated: MigrationState | None = None
-    recording: int = 0  # its number when first accepted; 0: not recorded. This and all below need level 15
+    recording: int = 0  # its number when first accepted; 0: not recorded
     moves: int = 0  # number of events in its recording
     # The reports since the last recorded event that the journal describes fully.
     journaled_reports: int = msgspec.field(default=0, name="told")
@@ -412,22 +408,22 @@ class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     # By segment. None unless it is a fork that is admitted like a start.
     inherited: dict[int, InheritedProgress] | None = msgspec.field(default=None, name="brought")
     has_new_inputs: bool = False  # `shared` was built from the different inputs of the fork's origin
-    times_stopped: int = 0  # breakpoint stops, each of which raises an attempt number. From level 17 on
-    retry_state: RetryState | None = None  # from feature level 20, like the next two fields
+    times_stopped: int = 0  # breakpoint stops, each of which raises an attempt number.
+    retry_state: RetryState | None = None
     has_retry_state: bool = False  # False if it started at an earlier level
     stopped_by_parent: bool = False  # it was cancelled because its parent stopped waiting for it
-    ancestors: tuple[Ancestor, ...] | None = None  # can lend their slots to this child; from level 20 on
+    ancestors: tuple[Ancestor, ...] | None = None  # can lend their slots to this child
     evicted_approvals: list[str] | None = (
-        None  # ids of the approval steps that had a round dropped from `closed`; from feature level 20 on
+        None  # ids of the approval steps that had a round dropped from `closed`
     )
-    is_timed: bool = False  # its declared waits are measured; from feature level 20 on, like the next field
+    is_timed: bool = False  # its declared waits are measured
     stopwatch: Stopwatch | None = None  # None until its first declared wait
-    saga: Saga | None = None  # None unless it, or its parent, may need cleanup; from feature level 20 on
-    business_key: str = ""  # from feature level 20 on, like the next field
+    saga: Saga | None = None  # None unless it, or its parent, may need cleanup
+    business_key: str = ""
     pending_start: PendingStart | None = None
-    skips_failure_handler: bool = False  # it is, or descends from, a failure handler or a test run; level 20
-    start_tags: dict[str, str] | None = None  # its tags before a step first changed them; from level 20 on
-    calls: CallHistory | None = None  # None until a `code` step is reached; from feature level 20 on
+    skips_failure_handler: bool = False  # it is, or descends from, a failure handler or a test run
+    start_tags: dict[str, str] | None = None  # its tags before a step first changed them
+    calls: CallHistory | None = None  # None until a `code` step is reached
 
 
 Scope = Execution | LoopBody

@@ -70,7 +70,7 @@ class JournalEntry(Struct, frozen=True, array_like=True, gc=False):
     steps: Steps | None = (
         None  # the entry's steps after a migration; `segment` is then the nearest one, or -1
     )
-    node: str | None = None  # The node that ran the ended attempt. This and `waits` need feature level 13.
+    node: str | None = None  # The node that ran the ended attempt.
     waits: Waits | None = None
 
 

@@ -1,4 +1,4 @@
-"""The facts that an execution stores so that running a step again does not repeat a write. From feature level 20.
+"""The facts that an execution stores so that running a step again does not repeat a write.
 
 Entries are identified by step ID and loop path. They therefore outlive the loop iteration that created them, and a
 migration does not change them.

@@ -1,4 +1,4 @@
-"""The state of an execution's compensations and `finally` steps. From feature level 20.
+"""The state of an execution's compensations and `finally` steps.
 
 The rules are in node/coordinator/run/sagas/. Steps are identified by ID and loop path, as in retry_state.py.
 """

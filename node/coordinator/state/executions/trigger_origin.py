@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 UNLIMITED: Final = 1_000_000_000
-"""The value of `most` for a trigger that has no concurrency limit. It needs feature level 20."""
+"""The value of `most` for a trigger that has no concurrency limit."""
 
 
 class TriggerOrigin(Struct, array_like=True, frozen=True):
@@ -25,10 +25,8 @@ class TriggerOrigin(Struct, array_like=True, frozen=True):
     line: int = 0  # `line` of the trigger's record of this start
     by: str = ""  # who requested the run, if anyone
     delivery: str = ""  # the external delivery that started it
-    is_backlog: bool = False  # The run was delayed because its trigger was paused. From feature level 20 on.
-    has_other_callers: bool = (
-        False  # A start or signal from elsewhere joined it as it waited. Also from level 20.
-    )
+    is_backlog: bool = False  # The run was delayed because its trigger was paused.
+    has_other_callers: bool = False  # A start or signal from elsewhere joined it as it waited.
     # For a requested run, the parts of its interval that no other run had covered. From feature level 21 on.
     taken: tuple[tuple[float, float], ...] = ()
 

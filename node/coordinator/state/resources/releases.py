@@ -1,6 +1,6 @@
 """The stored form of `StoredWorkflow.release`. The rules that change it are in node/features/workflows/releases.
 
-Field order is the on-disk format. Fields are from feature level 10, unless they name another.
+Field order is the on-disk format.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class CanaryRelease(Struct, array_like=True, frozen=True):
     outcome: str = ""
     counted: tuple[OutcomeTally, OutcomeTally] | None = None  # of `old` and `new`, once it has ended
     has_promise: bool = False
-    """Whether the release is an optimizer experiment. This field and the next are from feature level 18.
+    """Whether the release is an optimizer experiment.
 
     An experiment ends when anyone else moves `live` or starts a release.
     """

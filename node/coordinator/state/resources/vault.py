@@ -5,11 +5,11 @@ The replicated state alone cannot decrypt a row. Rows are encrypted with a maste
 
 Some kinds of rows are special:
 
-- `link` (feature level 7) is unencrypted, and gives the location of an external secret. A link and a secret with the
+- `link` is unencrypted, and gives the location of an external secret. A link and a secret with the
   same name replace each other.
-- `classes` (level 8) is the tenant's key for data classes (node/values/class_keys.py). Unlike a data key, it encrypts
+- `classes` is the tenant's key for data classes (node/values/class_keys.py). Unlike a data key, it encrypts
   only classified values.
-- `connection` and `credentials` (level 11, connections.py) have their own limits.
+- `connection` and `credentials` (connections.py) have their own limits.
 """
 
 from __future__ import annotations

@@ -44,9 +44,9 @@ class StoredVersion(Struct, array_like=True, frozen=True):
     name: str
     description: str
     created_at: float
-    signers: tuple[str, ...] = ()  # level 7
-    has_marks: bool = False  # level 8: `class` and `subject` classify data; before, they were editor keys
-    meaning: bytes = b""  # level 10, like the rest; set on older versions at the next registration
+    signers: tuple[str, ...] = ()
+    has_marks: bool = False  # `class` and `subject` classify data; in release 0.1.0, they were editor keys
+    meaning: bytes = b""  # set on the versions of release 0.1.0 at the next registration
     # only a release makes it live again
     is_rolled_back: bool = msgspec.field(default=False, name="is_turned_back")
     # hashes of its earlier, equivalent definitions

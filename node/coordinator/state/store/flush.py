@@ -26,12 +26,12 @@ from node.coordinator.state.executions.sleep import (
     is_only_waiting,
     timers_of,
 )
+from node.coordinator.state.old_levels import level_19
 from node.coordinator.state.state import State
 from node.coordinator.state.store.history_pages import ImportedPage
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.language.messages import ControlPlan
-from node.schema.feature_levels import LEVEL_0_23
 
 ShouldSleep = Callable[[float], bool]
 """Decides whether a waiting execution leaves memory, given the seconds until its first timer, which may be `inf`."""
@@ -77,7 +77,7 @@ def finished_row(x: Execution, plan: ControlPlan) -> FinishedRow:
 
 def due_if_asleep(state: State, x: Execution, should_sleep: ShouldSleep) -> list[float] | None:
     """Return the `first_due` of an execution that should sleep, or None if it should stay in memory."""
-    if state.level < LEVEL_0_23 or not is_only_waiting(x, state.executions) or state.slots.involves(x.id):
+    if level_19.applies(state) or not is_only_waiting(x, state.executions) or state.slots.involves(x.id):
         return None
     due = first_due(timers_of(x))
     wait_s = min(due[0] or math.inf, due[1] or math.inf) - state.now
@@ -133,7 +133,7 @@ class FlushJob:
         assert not state.frozen, "one flush at a time"
         assert not state.images, "one flush at a time"
         self._accepted_before = accepted_before
-        self._should_sleep = should_sleep if state.level >= LEVEL_0_23 else None
+        self._should_sleep = should_sleep if not level_19.applies(state) else None
         self.index = index
         self.term = term
         self.now = state.now

@@ -82,7 +82,7 @@ _PUT_PLAN: Final = """
 INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used = max(last_used, excluded.last_used),
     control = CASE WHEN length(excluded.control) > length(control) THEN excluded.control ELSE control END
 """
-"""Upserts a plan. The longer control plan wins, as one from below feature level 8 may have gained classifications."""
+"""Upserts a plan. The longer control plan wins, as one from release 0.1.0 may have gained classifications."""
 
 
 class HistoryFilter(NamedTuple):

@@ -40,7 +40,7 @@ from node.coordinator.state.store.sqlite import (
     open_reader,
 )
 from node.coordinator.state.tables import OnDiskRows, SqliteTable
-from node.schema.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import LEVEL_0_1
 
 _FORMAT: Final = 2  # format 1 had no members, tokens or HTTP clients; they load as empty
 _FORMATS_READ: Final = (1, 2)
@@ -95,7 +95,7 @@ class LiveStore:
 
     def _load(self) -> tuple[State, int, int]:
         found = self._connection.execute("SELECT level FROM level").fetchone()
-        level = found[0] if found else BASE_LEVEL
+        level = found[0] if found else LEVEL_0_1
         check_level_supported(level, self._level)  # before anything is read that this version may not know
         self._check_known()
         state = self.schema.state()

@@ -28,6 +28,7 @@ from node.coordinator.state.executions.compensable_children import COMPENSABLE_C
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
 from node.coordinator.state.number_set import NumberSet
+from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.store import tenant_history
@@ -44,7 +45,6 @@ from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, Retent
 from node.coordinator.state.store.sqlite import is_corruption, naming_damage, replacement_advice
 from node.coordinator.state.tables import OnDiskRows, encode
 from node.errors import Unavailable
-from node.schema.feature_levels import RECORDING_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -649,7 +649,7 @@ class Stores:
         )
         self._history.recordings_after_snapshot(
             accepted=state.accepted,
-            live_recordings=live_recordings if state.level >= RECORDING_LEVEL else None,
+            live_recordings=live_recordings if not level_1.applies(state) else None,
         )
         return live_recordings
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.authorization.caller import RECOVERY, Caller, current_caller
+from node.authorization.caller import RECOVERY, Caller, current_caller, resolve_actor
 from node.authorization.evaluator import (
     CLUSTER,
     TENANT,
@@ -142,7 +142,7 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
         )
         _check_no_lockout(leader, self.tenant, self.text)
         _check_temporary_author(leader, known.text, policies, CLUSTER if self.tenant == ALL else TENANT)
-        by = leader.commands.caller_names("")[0]
+        by = resolve_actor("")[0]
         command = commands.PutPolicies(self.tenant, self.text if policies else "", revision, by)
         stored: PolicyText = await leader.commands.propose(command, size=len(self.text))
         return stored

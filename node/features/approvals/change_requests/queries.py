@@ -115,7 +115,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ChangeRequestView:
         caller = require_caller()
         required = _required_approvals(leader, caller.tenant, self.rules)
-        if not self.outside and may_create_tokens(leader.state, leader.authorizer, caller):
+        if not self.outside and may_create_tokens(leader.authorizer, caller):
             raise RequestInvalid(
                 f"nobody could approve this request: {caller.subject} can create API tokens, and so could "
                 "act as two people. The approver therefore needs an external login, and this node has none "

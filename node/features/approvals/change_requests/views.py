@@ -166,7 +166,7 @@ def approval_by(leader: Coordinator, caller: Caller) -> ChangeApproval:
         0.0,
         "",
         is_inside,
-        may_create_tokens(leader.state, leader.authorizer, caller),
+        may_create_tokens(leader.authorizer, caller),
         login=caller,
     )
 
@@ -203,9 +203,7 @@ def _why_cannot_approve(leader: Coordinator, caller: Caller, request: ChangeRequ
             "this needs approval from "
             f"{' and '.join(dict.fromkeys(required.who for required in request.missing()))}"
         )
-    if caller.method not in _EXTERNAL_LOGIN_METHODS and may_create_tokens(
-        leader.state, leader.authorizer, request.caller
-    ):
+    if caller.method not in _EXTERNAL_LOGIN_METHODS and may_create_tokens(leader.authorizer, request.caller):
         return (
             f"{request.caller.subject} can create API tokens, and so could act as two people: only an "
             "external login can approve (OpenID Connect, client certificates)"

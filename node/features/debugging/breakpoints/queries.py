@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from node.api.shared.writes.repeated import check_edited_input
-from node.authorization.caller import masked_reads
+from node.authorization.caller import masked_reads, resolve_actor
 from node.authorization.permissions import Permission
 from node.authorization.tenants import key_of
 from node.cluster.classified_data import classified_data
@@ -124,9 +124,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
                 "most", f"a breakpoint can pause 1 to {held_executions_max} executions at a time"
             )
         steps = self._sibling_steps(leader)
-        row = Breakpoint(
-            self.workflow_id, self.step, "", self.most, 0.0, leader.commands.caller_names("")[0], 0.0
-        )
+        row = Breakpoint(self.workflow_id, self.step, "", self.most, 0.0, resolve_actor("")[0], 0.0)
         if self.when.strip():
             if not leader.authorizer.may(Permission.READ, workflow_of(self.workflow_id)):
                 raise Forbidden(
@@ -200,7 +198,7 @@ class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag
     async def execute(self, leader: Coordinator, in_doubt: bool) -> BreakpointView | None:
         try:
             _require_breakpoint(leader, self.tenant, self.id)
-            command = state.RemoveBreakpoint(self.tenant, self.id, leader.commands.caller_names("")[0])
+            command = state.RemoveBreakpoint(self.tenant, self.id, resolve_actor("")[0])
             view: BreakpointView = await leader.commands.propose(command)
         except NotFound:
             if in_doubt:
@@ -255,7 +253,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
         return await leader.executions.view_by_id(id)
 
     async def _command(self, leader: Coordinator, x: Execution) -> Continue:
-        by, claimed_by = leader.commands.caller_names(self.by)
+        by, claimed_by = resolve_actor(self.by)
         selection = self.step, self.path, self.input
         command = Continue(x.id, *selection, by, self.reason, self.key, claimed_by, times_migrated(x))
         if self.input is None:

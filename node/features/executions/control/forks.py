@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from node.api.shared.function_replays import DATA_ERASED, FunctionReplayer
 from node.api.shared.writes.repeated import check_fork, with_writes_of_relatives
 from node.api.shared.writes.report import report_writes, with_steps_in_doubt
-from node.authorization.caller import current_caller
+from node.authorization.caller import current_caller, resolve_actor
 from node.authorization.permissions import Permission
 from node.cluster.classified_data import classified_data
 from node.coordinator.definition_cache import CompiledDefinition
@@ -130,7 +130,7 @@ async def _create(coordinator: Coordinator, id: str, operation: ForkOperation, k
             known=made.forecast if made is not None else None,
             preview=lambda: _planner(coordinator).forecast(coordinator, id, x, list(operation.results)),
         )
-    by, claimed_by = coordinator.commands.caller_names(operation.by)
+    by, claimed_by = resolve_actor(operation.by)
     command = c.Fork(
         x.id,
         encode_execution(x),
@@ -277,8 +277,8 @@ async def _prepare(
     assert not isinstance(x, str), "the recording has replaced a refusal"
     if made is None:
         await coordinator.replacements.check_fork(origin, x, own, results)
-    x.trace = normalize_trace(operation.trace, with_state=True)
-    x.by_admin = x.by_admin or may_create_tokens(coordinator.state, coordinator.authorizer, current_caller())
+    x.trace = normalize_trace(operation.trace)
+    x.by_admin = x.by_admin or may_create_tokens(coordinator.authorizer, current_caller())
     x.keys = _policy_keys(origin, own, x, program, operation)
     x.context = uncombined_inputs(program, _without_exact_result(x.context))
     key = classified_data(state).fork_key(state, origin, plan, x, operation)

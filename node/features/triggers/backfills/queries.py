@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import resolve_actor
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, Query
 from node.features.triggers import state as commands
@@ -90,7 +91,7 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
             scanned += 1
             if scanned % 200 == 0:
                 await asyncio.sleep(0)
-        by = leader.commands.caller_names("")[0]
+        by = resolve_actor("")[0]
         backfill = Backfill(
             self.first,
             last,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 from msgspec import Struct
 
 from node.api.shared.notifications import check_notify_workflow
+from node.authorization.caller import resolve_actor
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.chunked_scan import scan_in_chunks
@@ -82,7 +83,7 @@ class PutFailureHandler(Mutation[None], frozen=True, tag=500):
     workflow: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        by = leader.commands.caller_names("")[0] if self.workflow else ""
+        by = resolve_actor("")[0] if self.workflow else ""
         if self.workflow:
             leader.authorizer.check_workflow(split_name(self.workflow)[0], also=Permission.START)
             await check_notify_workflow(

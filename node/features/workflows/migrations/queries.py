@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import resolve_actor
 from node.authorization.tenants import key_of, own_tenant
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.versions.callers import belongs_to_workflow
@@ -165,7 +166,7 @@ class StopMigration(Mutation[MigrationView], frozen=True, tag=321):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> MigrationView:
         _get_view(leader, self.workflow_id, self.id)
-        outcome = f"{leader.commands.caller_names('')[0]} has stopped it"
+        outcome = f"{resolve_actor('')[0]} has stopped it"
         await leader.commands.propose(EndMigration(own_tenant(), self.workflow_id, self.id, outcome))
         return _get_view(leader, self.workflow_id, self.id)
 
@@ -224,7 +225,7 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
         executions=request.executions and sorted(set(request.executions)),
         resend_unknown=request.resend_unknown,
         wait_s=request.wait_s,
-        by=leader.commands.caller_names("")[0],
+        by=resolve_actor("")[0],
         reason=request.reason,
         up_to=state.accepted,
         started_at=leader.cluster_clock.now(),

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.authorization.caller import RECOVERY, current_caller
+from node.authorization.caller import RECOVERY, current_caller, resolve_actor
 from node.authorization.evaluator import TENANT
 from node.authorization.messages import format_policy_names
 from node.authorization.permissions import Permission
@@ -92,7 +92,7 @@ class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
             self.fingerprint,
             self.key_type,
             self.comment,
-            leader.commands.caller_names("")[0],
+            resolve_actor("")[0],
         )
         return SigningKeyView(self.name, await leader.commands.propose(command, size=len(repr(command))))
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.authorization.caller import DRY_RUN, acting_as, current_caller
+from node.authorization.caller import DRY_RUN, acting_as, current_caller, resolve_actor
 from node.authorization.tenants import key_of, own_tenant
 from node.cluster.classified_data import classified_data
 from node.coordinator.engine import BrokenCaller, Compatibility
@@ -67,7 +67,7 @@ class LabelMove:
             row,
             request.label,
             seen_at,
-            MoveAuthor(leader.commands.caller_names("")[0], request.reason, key),
+            MoveAuthor(resolve_actor("")[0], request.reason, key),
         )
 
     def should_propose(self, command: LabelCommand) -> bool:

@@ -5,7 +5,7 @@ listed in `lambda_positions`. An invalid argument raises an `ExpressionError` th
 
 Replicas of any release also evaluate policy keys while they apply the Raft log (ADR 0011). A function may therefore
 differ from release 0.1.0 only while `emulate_release_0_1` is not set, and `newer_from` records the calls that 0.1.0
-rejects. Anything that 0.2.0 lacks or evaluates differently needs its own feature level.
+rejects. Any further change needs its own feature level.
 """
 
 from __future__ import annotations
@@ -955,7 +955,6 @@ FUNCTIONS: dict[str, FunctionSpec] = {
     ),
 }
 
-FUNCTIONS_ADDED_IN_0_23 = frozenset({"hmac"})
 FUNCTIONS_ADDED_IN_0_24 = frozenset({"escape", "raw"})
 """A workflow can call these functions only when the whole cluster supports them."""
 

@@ -24,7 +24,6 @@ from node.language.v2.expressions.scope import (
     TEXT_LENGTH_MAX,
     ExpressionError,
     emulate_release_0_1,
-    emulate_release_0_2,
 )
 from node.language.values import (
     INTEGER_DIGITS_MAX,
@@ -252,7 +251,7 @@ def json_text(value: Value) -> str:
 
 def _whole_as_int(value: Any) -> Any:
     if type(value) is float:
-        if emulate_release_0_2.get():
+        if emulate_release_0_1.get():
             return int(value) if value.is_integer() and abs(value) < 1e15 else value
         return to_int_if_exact(value)
     if isinstance(value, list):

@@ -23,10 +23,8 @@ _TOO_MUCH = "the expression is too much work here"
 emulate_release_0_1: ContextVar[bool] = ContextVar("level2.as_before", default=False)
 """If true, functions behave exactly as in release 0.1.0, including its bugs.
 
-All replicas compute some policy keys, and must agree on them whatever release they run (ADR 0011).
+Policy keys are computed while the log is applied, and a log of that release must give the same state (ADR 0011).
 """
-emulate_release_0_2: ContextVar[bool] = ContextVar("level2.as_in_0_2", default=False)
-"""If true, functions behave exactly as in release 0.2.0. See `emulate_release_0_1`."""
 parses_json_as_0_23: ContextVar[bool] = ContextVar("level2.parses_json_as_0_23", default=False)
 """If true, `parseJson` gives the values of release 0.23.0. See `keeping_parsed_json`."""
 _tolerates_mistakes: ContextVar[bool] = ContextVar("level2.tolerates_mistakes", default=False)
