@@ -17,7 +17,7 @@ from cli.common import exits
 from cli.project.layout import find_project
 from cli.ui.hints import ARGUMENTS_KEY, program_name, with_node, with_program_name
 from node.system.interpreter import single_file
-from node.system.startup import import_aiohttp_without_ca_bundle, permanent_objects
+from node.system.startup import permanent_objects
 
 EPILOG: Final = f"""{exits.TEXT}
 
@@ -25,9 +25,6 @@ EPILOG: Final = f"""{exits.TEXT}
 Shell completion, for bash (zsh and fish are similar):
   eval "$(_THAIYYAL_NODE_COMPLETE=bash_source thaiyyal-node)"
 """
-
-_CLIENT_ONLY: Final = ("executions", "logs", "run", "status", "why")
-"""Frequent commands that make requests only with `thaiyyal.client`, unless they are given `--local`."""
 
 
 class HelpFormatter(click.HelpFormatter):
@@ -160,8 +157,6 @@ def _report_output_error(error: OSError) -> int:
 def _preload(name: str, options: Sequence[str]) -> None:
     """Import the command that this process was started for, as cheaply as possible."""
     with permanent_objects():
-        if name in _CLIENT_ONLY and "--local" not in options:
-            import_aiohttp_without_ca_bundle()
         if isinstance(load_command(name), CommandGroup) and options:
             load_command(f"{name} {options[0]}")
 

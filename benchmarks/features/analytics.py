@@ -39,7 +39,7 @@ from thaiyyal._transport.credentials import find_local_access
 
 Rows = list[tuple[str, str]]
 
-BASELINE_RELEASE: Final = "0.14.0"
+BASELINE_RELEASE: Final = "0eea5a2"
 BURST: Final = 4000
 
 

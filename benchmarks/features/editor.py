@@ -1,6 +1,6 @@
 """Measures the console's editor in Chromium, compared with an earlier release in the same run.
 
-    python -m benchmarks.features.editor [--steps 300] [--many 2000] [--frames 120] [--release 0.6.0]
+    python -m benchmarks.features.editor [--steps 300] [--many 2000] [--frames 120] [--release 4cf7999]
 
 It reports the cost of a frame with 300 steps, the time to open 2,000 steps, and the size of the first page load. At 60
 frames per second, the budget for a frame is 16.7 ms. On a busy machine, only the ratios to the release are meaningful.
@@ -203,5 +203,5 @@ if __name__ == "__main__":
     parser.add_argument("--steps", type=int, default=300)
     parser.add_argument("--many", type=int, default=2000)
     parser.add_argument("--frames", type=int, default=120)
-    parser.add_argument("--release", default="0.6.0")
+    parser.add_argument("--release", default="4cf7999")
     asyncio.run(main(parser.parse_args()))

@@ -45,7 +45,7 @@ from thaiyyal._transport.credentials import find_local_access
 
 Rows = list[tuple[str, str]]
 
-WITHOUT_FEED: Final = "0.13.0"
+WITHOUT_FEED: Final = "9a72d22"
 STARTS_PER_S: Final = 200
 EXTRA_SUBSCRIBERS: Final = 50
 TEN_FIELDS: Final = (

@@ -4,7 +4,7 @@
 
 One node gets alternating short bursts of each kind. The metric is the CPU time of the node and its runners.
 The query is also reported with PostgreSQL's CPU time included. To measure the overhead on a node without
-packages, run `python -m benchmarks.cost --against` with a checkout of 0.12.0.
+packages, run `python -m benchmarks.cost --against` with a checkout of 50ad16c.
 """
 
 from __future__ import annotations

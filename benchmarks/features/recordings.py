@@ -1,7 +1,7 @@
 """Measures the overhead of recording executions, and the latency of time travel.
 
     python -m benchmarks.features.recordings speed [--only W1] [--pairs 6] [--rounds 20]
-        [--against 0.18.0]
+        [--against 6d234d3]
     python -m benchmarks.features.recordings size
     python -m benchmarks.features.recordings moments
 
@@ -32,7 +32,7 @@ from benchmarks.harness.workloads import Workload, effectful_chain, fan_out, one
 
 Rows = list[tuple[str, str]]
 
-BASELINE_RELEASE: Final = "0.16.0"
+BASELINE_RELEASE: Final = "b15771c"
 KINDS: Final = {
     "W1": Bursts(one_task(2), 1000),
     "W2": Bursts(effectful_chain(2), 200),

@@ -4,7 +4,7 @@
     python -m benchmarks.features.releases --judge          verdicts on simulated executions
 
 One node gets alternating short bursts of each kind, as in access_policies.py. To measure what labels add to every
-start, including starts by version number, run `python -m benchmarks.cost --against` with a checkout of 0.11.0.
+start, including starts by version number, run `python -m benchmarks.cost --against` with a checkout of 7ae601b.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from benchmarks.harness.paired_comparison import Bursts, compare_with_release, f
 from benchmarks.harness.report import machine, print_table
 from benchmarks.harness.workloads import one_task
 
-BASELINE_RELEASE: Final = "0.15.0"
+BASELINE_RELEASE: Final = "65346d0"
 BURST: Final = 1000
 
 

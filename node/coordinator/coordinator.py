@@ -56,6 +56,7 @@ from node.identity.chain_signatures import ChainSigner
 from node.schema.feature_levels import LEVEL_0_24, SERVED_LEVEL_MIN
 from node.supervision.supervisor import Service
 from raft.driver import LeaderReady, NodeStopped
+from raft.errors import RaftError
 
 log = logging.getLogger(__name__)
 
@@ -325,23 +326,33 @@ class Coordinator:
             and not self.commands.is_closed
         ):
             if commands := self.cluster.commands_before_leading():
-                batch = c.Batch(self.state.now, 0.0, 0, commands)
-                self.commands.raft.propose_nowait(c.encode(batch)).add_done_callback(self._lead_after)
+                self._raise_level(self.commands.raft, commands)
             else:
                 self.leader.lead(self.commands.raft)
                 self._leading.set()
 
-    def _lead_after(self, raising: asyncio.Future[Any]) -> None:
-        """Start leading once the feature level has been raised, or try again soon, such as when the disk was full."""
-        error = None if raising.cancelled() else raising.exception()
-        if self.state.level < SERVED_LEVEL_MIN:
+    def _raise_level(self, journal: RaftLog, commands: list[c.Command]) -> None:
+        """Commit the commands, and then start leading. After a failure, such as a full disk, try again."""
+
+        def on_done(error: BaseException | None) -> None:
+            if self.state.level >= SERVED_LEVEL_MIN:
+                self._lead_unless_leading()
+                return
             log.warning(
                 "the cluster feature level cannot be raised now",
-                extra={"event": "cluster.level_kept", "reason": str(error or raising)},
+                extra={
+                    "event": "cluster.level_kept",
+                    "reason": str(error or "the commands were not applied"),
+                },
             )
             self._loop.call_later(_RAISE_AGAIN_S, self._lead_unless_leading)
+
+        try:
+            proposal = journal.propose_nowait(c.encode(c.Batch(self.state.now, 0.0, 0, commands)))
+        except RaftError as error:
+            on_done(error)
         else:
-            self._lead_unless_leading()
+            proposal.add_done_callback(lambda done: on_done(None if done.cancelled() else done.exception()))
 
     def _lead_unless_leading(self) -> None:
         if not self.is_leading:

@@ -195,15 +195,7 @@ def analytics(node, client, stored):
     _assert_same_responses(Person(node), stored["responses"])
     client.run(workflow_id="quick")
     occupied = "SELECT count(*) - count(lost), sum(occupied['slots']) > 0 FROM steps WHERE workflow = 'quick'"
-    wait_for_rows(node, occupied, [[stored["steps_without_usage"], True]])
-
-
-@check
-def usage_without_cost(node, client, usage):
-    node.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": [{"per_hour": "3600"}]})
-    assert _without_new_fields(client.usage(workflow="unpriced")["usage"], usage) == usage
-    lines = client.cost.report(by="workflow", tenant="default")["lines"]
-    assert "unpriced" not in {line["workflow_id"] for line in lines}
+    wait_for_rows(node, occupied, [[0, True]])
 
 
 @check

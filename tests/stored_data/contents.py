@@ -212,7 +212,7 @@ def _count_history(node, source):
         return connection.execute(f"SELECT count(*) FROM {source}").fetchone()[0]
 
 
-@since(13)
+@since(19)
 def analytics(node, client):
     """Store rows that only the analytics tables retain, then restart the node with the default retention."""
     client.register_workflow(QUICK, workflow_id="quick")
@@ -229,12 +229,11 @@ def analytics(node, client):
     node.start()
     return {
         "sql": COUNT_STEPS,
-        "steps_without_usage": 3 if level_of(node) == 13 else 0,
         "responses": _responses(Person(node), "/v1/analytics/dashboards/week"),
     }
 
 
-@since(1, before=13)
+@since(1, before=19)
 def history_without_analytics(node, client):
     client.register_workflow(QUICK, workflow_id="quick")
     return [client.run(workflow_id="quick").id for _ in range(3)]
@@ -268,17 +267,17 @@ def regions(node, client):
     return admin.get("/v1/regions")
 
 
-@since(1, before=15)
+@since(1, before=19)
 def unrecorded_execution(node, client):
     return client.start(WAITS, inputs={"n": 1}).id
 
 
-@since(2)
+@since(19)
 def special_values(node, client):
     return [client.run(ECHO, inputs={"value": value}).id for value in SPECIAL_VALUES]
 
 
-@since(3)
+@since(19)
 def failed_loop(node, client):
     """Store a loop whose last step fails until the sample is opened. A retry that repeats `wait` would hang."""
     workflow = flow(
@@ -299,7 +298,7 @@ def failed_loop(node, client):
     return id
 
 
-@since(4)
+@since(19)
 def schedules(node, client):
     """Store a schedule with one run. Its next time falls between writing and opening the sample."""
     client.register_workflow(workflow_returning(4), workflow_id="daily")
@@ -308,7 +307,7 @@ def schedules(node, client):
     return scheduled_outputs(client, "daily", 1)
 
 
-@since(5)
+@since(19)
 def four_eyes(node, client):
     tokens = {name: _token(node, "bank", name) for name in ("ann", "bob")}
     ann = caller(node, tokens["ann"])
@@ -327,7 +326,7 @@ def four_eyes(node, client):
     return {"bob": tokens["bob"], "execution": id, "policy": policy, "request": request}
 
 
-@since(6)
+@since(19)
 def forms_and_drafts(node, client):
     admin = Person(node)
     id = client.start(flow(step("boss", "approval", form={"limit": {"type": "number"}}, remind="24h"))).id
@@ -337,7 +336,7 @@ def forms_and_drafts(node, client):
     return {"execution": id, "responses": _responses(admin, "/v1/drafts/mine", f"/v1/trials/{test_run}")}
 
 
-@since(7)
+@since(19)
 def secrets_and_signatures(node, client):
     token = _token(node, "vault", "cy")
     admin, key, file = (
@@ -364,7 +363,7 @@ def secrets_and_signatures(node, client):
     }
 
 
-@since(8)
+@since(19)
 def personal_data(node, client):
     token = _token(node, "clinic", "di")
     admin = caller(node, token)
@@ -379,7 +378,7 @@ def personal_data(node, client):
     return {"token": token, "inputs": inputs, "responses": _responses(admin, "/v1/data/holds")}
 
 
-@since(9)
+@since(19)
 def access_review(node, client):
     admin = Person(node)
     id = "token:" + admin.post("/v1/access/tokens", name="reviewed", role="viewer")["id"]
@@ -387,7 +386,7 @@ def access_review(node, client):
     return next(each for each in admin.get("/v1/access/review")["entries"] if each["id"] == id)
 
 
-@since(10)
+@since(19)
 def canary_and_migration(node, client):
     client.register_workflow(workflow_returning(1), workflow_id="gone")
     client.delete_workflow("gone")
@@ -406,7 +405,7 @@ def canary_and_migration(node, client):
     return id
 
 
-@since(1, before=10)
+@since(1, before=19)
 def versions_without_labels(node, client):
     for number in (1, 2, 3, 4):
         client.register_workflow(workflow_returning(number), workflow_id="order")
@@ -414,7 +413,7 @@ def versions_without_labels(node, client):
     return id
 
 
-@since(11)
+@since(19)
 def packages(node, client):
     node.data_dir.with_name("count").write_text("1")
     client.packages.add([make_wheel(node.cwd, "counter", PACKAGE)])
@@ -425,7 +424,7 @@ def packages(node, client):
     return scheduled_outputs(client, "each", 1)
 
 
-@since(12)
+@since(19)
 def trusted_documents(node, client):
     return {
         "document": client.access.put_document("{ whoAmI { role } }").id,
@@ -433,15 +432,7 @@ def trusted_documents(node, client):
     }
 
 
-@since(13, before=14)
-def usage_without_cost(node, client):
-    client.register_workflow(workflow_returning(13), workflow_id="unpriced")
-    client.run(workflow_id="unpriced")
-    [usage] = client.usage(workflow="unpriced")["usage"]
-    return [usage]
-
-
-@since(14)
+@since(19)
 def cost(node, client):
     """Store prices, usage and a budget that blocks an execution.
 
@@ -460,7 +451,7 @@ def cost(node, client):
     return {"token": token, "blocked": blocked, "spent": float(spent)}
 
 
-@since(15)
+@since(19)
 def recordings(node, client):
     ids = plant_faults(client)
     middle = client.evaluate(ids["loop"], FAULTS["loop"].shows, first=True).at
@@ -472,7 +463,7 @@ def catalogue_files(template):
     return {f"greeting/{path}": content for path, content in written(template).items()}
 
 
-@since(16)
+@since(19)
 def catalogue(node, client):
     client.catalogues.add("team", "flows", files=catalogue_files(greeting()))
     shown = client.templates.get("team/greeting")
@@ -482,7 +473,7 @@ def catalogue(node, client):
     return {"template": greeting(), "hash": shown["hash"], "workflow": shown["workflow"]}
 
 
-@since(17)
+@since(19)
 def breakpoints(node, client):
     client.register_workflow(workflow_returning(17), workflow_id="paused")
     urlopen(f"{node.address}/v1/executions/{client.run(workflow_id='paused').id}/bundle").read()
@@ -492,7 +483,7 @@ def breakpoints(node, client):
     return {"breakpoint": point, "execution": id}
 
 
-@since(18)
+@since(19)
 def suggestions(node, client):
     retry = {"max_attempts": 3, "initial_interval_s": 0.001, "max_interval_s": 0.001}
     workflow = flow(step("a", "counter.even", {"policy": {"retry": retry}}, n="{{ inputs.n }}"))
@@ -639,7 +630,7 @@ def executions(node, client):
 @since(1)
 def audit(node, client):
     records = node.request("GET", "/v1/audit?limit=500")["records"]
-    if level_of(node) >= 9:
+    if level_of(node) > 1:
         node.request("POST", "/v1/audit:seal")
         source = f"audit WHERE number <= {records[0]['number']}"
         eventually(lambda: _count_history(node, source) == 0, what="records that only a segment holds")
@@ -649,7 +640,7 @@ def audit(node, client):
 @since(1)
 def backup(node, client):
     command = [*node.program, "cluster", "backup", "backup", "--node", node.address]
-    command += ["--with-audit"] if level_of(node) >= 9 else []
+    command += ["--with-audit"] if level_of(node) > 1 else []
     subprocess.run(command, cwd=node.data_dir.parent, env=node.env, check=True, stdout=subprocess.DEVNULL)
     return "backup"
 

@@ -43,7 +43,7 @@ def generate(kind: str, level: int, work: Path) -> None:
         node = NodeProcess(folder / "data", *options, env=env)
         node.program = (python_of(version.commit), "-m", "cli.main")
         node.cwd, node.log_path = work, work / "node.log"
-        if level >= 13 and kind == "level":
+        if level > 1 and kind == "level":
             node.options += contents.SHORT_HISTORY
         try:
             node.start()

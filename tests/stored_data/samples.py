@@ -28,10 +28,10 @@ def clock_code(now: float) -> str:
 def node_options(folder: Path, level: int) -> list[str]:
     """Return the options that the contents of a sample need."""
     options = ["--slots", "1"]
-    if level >= 7:
+    if level > 1:
         options += ["--master-key-file", str(folder / "master.key")]
         options += ["--secret-stores", str(folder / "stores.json")]
-    if level >= 14:  # Cost depends on the capacity of the node, which must be the same on every machine.
+        # Cost depends on the capacity of the node, which must be the same on every machine.
         options += ["--resources", "cpu=2,memory=2GiB"]
     if level >= 20:  # An execution in language version 1 must outlast the time until the sample is opened.
         options += ["--setting", "max_execution_time=1h"]

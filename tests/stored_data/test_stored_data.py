@@ -21,19 +21,7 @@ from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = [pytest.mark.also_in("old-sqlite"), pytest.mark.smoke, pytest.mark.timeout(300)]
 
-IS_SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
 LEVELS = list(versions())
-RELEASED = [1, 19, 20]
-COSTLY = {
-    "analytics",
-    "history_without_analytics",
-    "trusted_documents",
-    "packages",
-    "recordings",
-    "catalogue",
-    "unrecorded_execution",
-}
-"""Costly checks start more processes. Outside the soak, they run on the first and last sample with their data."""
 
 
 @contextmanager
@@ -60,11 +48,11 @@ def opened(folder, level, *, data="data", now=samples.OPENED_AT, has_partitions=
 
 def test_every_released_feature_level_has_a_sample():
     """The newest level gets its sample when it is released, because its formats may change until then."""
-    assert list(range(1, max(RELEASED) + 1)) == LEVELS
-    assert LEVEL - max(RELEASED) in (0, 1)
+    assert LEVELS == [1, 19, 20]
+    assert LEVEL - max(LEVELS) in (0, 1)
 
 
-@pytest.mark.parametrize("level", LEVELS if IS_SOAK else [*RELEASED, 8])
+@pytest.mark.parametrize("level", LEVELS)
 def test_a_data_directory_opens_and_its_work_continues(tmp_path, level):
     expected = samples.unpack(level, tmp_path)
     assert expected["commit"] == versions()[level].commit
@@ -75,14 +63,12 @@ def test_a_data_directory_opens_and_its_work_continues(tmp_path, level):
     with opened(tmp_path, level) as (node, client):
         assert node.request("GET", "/v1/cluster")["cluster_id"] == expected["executions"]["cluster_id"]
         for name, check in checks.CHECKS.items():
-            levels = holders[name]
-            if level in (levels if IS_SOAK or name not in COSTLY else (levels[0], levels[-1])):
+            if level in holders[name]:
                 check(node, client, expected[name])
 
 
-@pytest.mark.parametrize("level", LEVELS if IS_SOAK else [*RELEASED, 8, 9])
+@pytest.mark.parametrize("level", LEVELS)
 def test_a_backup_is_restored(tmp_path, level):
-    """Levels 8 and 9 added the key file and the audit segments to backups."""
     expected = samples.unpack(level, tmp_path)
     script = tmp_path / "restore.py"
     script.write_text(f"{samples.clock_code(samples.OPENED_AT)}from cli.main import main\nmain()\n")
@@ -123,7 +109,7 @@ def test_functions_with_typed_values_continue_replay_and_move_to_a_new_deploymen
         functions.check(node, client, ids, tmp_path)
 
 
-@pytest.mark.parametrize("level", RELEASED)
+@pytest.mark.parametrize("level", LEVELS)
 def test_executions_continue_after_five_years_offline(tmp_path, level):
     id = samples.unpack(level, tmp_path)["executions"]["waiting"][0]
     with opened(tmp_path, level, now=samples.WRITTEN_AT + 5 * 365 * 86_400) as (node, client):

@@ -111,11 +111,10 @@ def test_the_console_uses_no_raw_html_and_no_cross_window_messages() -> None:
 
 LEVEL_NAME: Final = re.compile(r"(\b|_)(level(_min|_max)?|FeatureRequirement|RaiseLevel)$", re.IGNORECASE)
 OTHER_LEVEL_NAME: Final = re.compile(r"(zlib|compression|log)_level$", re.IGNORECASE)
-CLUSTER_LEVEL_NAME: Final = re.compile(r"(state|task|node|member|info)\.level$|_level$")
 
 
-def numbers_with_names(tree: ast.AST) -> Iterator[tuple[int, str, bool]]:
-    """Yield each integer literal, the name that it is used with, and whether that use is a comparison."""
+def numbers_with_names(tree: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yield each integer literal and the name that it is used with."""
     for node in ast.walk(tree):
         match node:
             case ast.Compare(left=left, comparators=rest):
@@ -133,17 +132,13 @@ def numbers_with_names(tree: ast.AST) -> Iterator[tuple[int, str, bool]]:
                 continue
         for name, value in pairs:
             if isinstance(value, ast.Constant) and type(value.value) is int:
-                yield value.value, ast.unparse(name).removesuffix("()"), isinstance(node, ast.Compare)
+                yield value.value, ast.unparse(name).removesuffix("()")
 
 
 def bare_feature_levels(source: str) -> Iterator[str]:
-    """Yield the names that are used with a bare cluster feature level number.
-
-    The language version is also called `level`. So a comparison with 1 or 2 counts only if the name is unambiguous.
-    """
-    for number, name, is_comparison in numbers_with_names(ast.parse(source)):
-        may_be_language = is_comparison and number <= 2 and not CLUSTER_LEVEL_NAME.search(name)
-        if number and LEVEL_NAME.search(name) and not OTHER_LEVEL_NAME.search(name) and not may_be_language:
+    """Yield the names that are used with a bare cluster feature level number."""
+    for number, name in numbers_with_names(ast.parse(source)):
+        if number and LEVEL_NAME.search(name) and not OTHER_LEVEL_NAME.search(name):
             yield name
 
 
@@ -166,7 +161,7 @@ def test_cluster_feature_levels_are_named() -> None:
         "level >= 5",
         "leader.cluster_level() < 2",
         "attempt.task.level < 2",
-        "1 < call.node.level() < COST_LEVEL",
+        "1 < call.node.level() < LEVEL_0_24",
         "leader.check_level(7)",
         "FeatureRequirement(6, path, reason)",
         "feature_level = 6",

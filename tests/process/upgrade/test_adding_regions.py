@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.schema.feature_levels import REGIONS_LEVEL
+from node.schema.feature_levels import LEVEL_0_23
 from tests.process.upgrade.test_rolling_upgrade import (
     LONG_RUN,
     OPTIONS,
@@ -48,7 +48,7 @@ def test_a_cluster_works_while_it_is_upgraded_and_given_regions(tmp_path: Path, 
             assert {view.status for view in load.finish().values()} == {"completed"}
             load.check_ended_once()
         witness = cluster.add("ap", options=("--region", "ap", "--role", "witness"))
-        assert level(witness)[0] >= REGIONS_LEVEL
+        assert level(witness)[0] >= LEVEL_0_23
         eventually(
             lambda: witness.request("GET", "/v1/regions")["survives_any_loss"], what="any region may be lost"
         )

@@ -55,14 +55,7 @@ ANN: Final = Caller("ann", TENANT, "admin", "token")
 REGIONS: Final = ("ap", "eu", "us")  # each has one voter, which is named after it
 SUBJECTS: Final = (b"a" * DIGEST_BYTES, b"b" * DIGEST_BYTES)
 CLASSES: Final = ("payment", "personal")
-FIRST_LEVELS: Final = (
-    levels.DATA_SUBJECTS_LEVEL,
-    levels.LABELS_LEVEL,
-    levels.COST_LEVEL,
-    levels.BREAKPOINTS_LEVEL,
-    levels.REGIONS_LEVEL,
-    *[schema().level] * 3,
-)
+FIRST_LEVELS: Final = (levels.LEVEL_0_22, levels.LEVEL_0_23, *[schema().level] * 3)
 DEAD_LETTER: Final = StepPolicy(on_exhausted="dead_letter")
 LIMITED: Final = StepPolicy(concurrency=Concurrency(1), rate=RateLimit(0.5))
 VERSIONS: Final = {
@@ -147,7 +140,7 @@ class CombinedLog:
             priority=self.one(5, 5, 9),
             timeout_s=self.one(0.0, 60.0),
             row=self.new_key(id) if plan.marks or self.one(True, False) else None,
-            label=self.one("live", "live", "") if self.state.level >= levels.LABELS_LEVEL else "",
+            label=self.one("live", "live", ""),
         )
 
     def attempts(self, *stages: Stage) -> list[tuple[Execution, tuple[int, ...], Any]]:
@@ -178,7 +171,7 @@ class CombinedLog:
             return failed(None, retryable=self.one(True, False))
         if attempt.resume is not None:
             return done(plan, segment)
-        if self.state.level >= levels.BREAKPOINTS_LEVEL and attempt.stop is None and self.one(True, False):
+        if attempt.stop is None and self.one(True, False):
             return waits(plan, segment, "breakpoint", name="bp-1 bp-2 bp-3")
         if plan.segments[segment].body:
             return spawns(plan, segment, [b"\x01", b"\x02"])

@@ -48,6 +48,7 @@ from node.language import codec
 from node.peers.raft_transport import MeshTransport
 from node.peers.rpc import PeerRpc
 from node.peers.settings import TrafficClass
+from node.schema.feature_levels import LEVEL_0_23
 from node.worker.agent import AgentSettings, WorkerAgent
 from node.worker.messages import TaskFrame
 from node.worker.task_protocol import TaskPort, WorkerInfo, decode
@@ -287,6 +288,7 @@ class SimNode:
                 snapshots=FileSnapshotStore.open("/s", files=self.disk),
                 workers=lambda name, loop: VirtualWorker(name, loop, self),  # type: ignore[arg-type]
             )
+            coordinator.cluster.level_max = lambda: LEVEL_0_23  # Each run includes an upgrade.
             coordinator.attach_log(raft)
             agent.set_pool(pool)
             async with asyncio.TaskGroup() as parts:
@@ -304,6 +306,7 @@ class SimNode:
             await asyncio.sleep(rng.uniform(0.5, 4.0))
             members = coordinator.replica.state.membership.members
             if coordinator.is_leading and len(members) == len(self.world.nodes):
+                coordinator.cluster.level_max = lambda: LEVEL
                 with contextlib.suppress(ThaiyyalError):
                     await coordinator.cluster.raise_level()
 

@@ -25,7 +25,7 @@ from node.features.debugging.breakpoints.state import (
 )
 from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoint
 from node.language.messages import Concurrency, RateLimit, StepPolicy
-from node.schema.feature_levels import BREAKPOINTS_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 from tests.sim.coordinator.cluster_world import ClusterWorld
 
 
@@ -54,7 +54,7 @@ class ContentionWorld(ClusterWorld):
 
     async def prepare(self) -> None:
         await self._until(
-            lambda: self.leader().coordinator.state.level >= BREAKPOINTS_LEVEL,
+            lambda: self.leader().coordinator.state.level >= LEVEL_0_24,
             20.0,
             "the level is raised",
         )

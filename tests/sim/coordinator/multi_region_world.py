@@ -28,7 +28,7 @@ from node.features.regions.state import DrainRegion
 from node.language.messages import StepPolicy
 from node.language.policies.policy import parse_placement
 from node.language.policies.regions import REGION
-from node.schema.feature_levels import REGIONS_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 from node.worker.messages import TaskFrame
 from node.worker.task_protocol import WorkerInfo
 from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode
@@ -97,7 +97,7 @@ class MultiRegionWorld(ClusterWorld):
     async def prepare(self) -> None:
         def has_level() -> bool:
             leader = self.leader()
-            return leader is not None and leader.coordinator.state.level >= REGIONS_LEVEL
+            return leader is not None and leader.coordinator.state.level >= LEVEL_0_24
 
         await self._until(has_level, 20.0, "the level is raised")
 

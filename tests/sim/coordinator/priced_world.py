@@ -30,7 +30,7 @@ from node.features.cost.prices.state import SetPrices
 from node.features.cost.pricing import compute_bill
 from node.language.messages import Resources, ResourceSize, StepPolicy
 from node.language.policies.resources import GIB, amounts_of
-from node.schema.feature_levels import COST_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.resource_offer import ResourceOffer
 from node.worker.messages import TaskFrame
 from node.worker.task_protocol import WorkerInfo
@@ -91,7 +91,7 @@ class PricedWorld(ClusterWorld):
         def leader() -> Any:
             return self.leader().coordinator
 
-        await self._until(lambda: leader().state.level >= COST_LEVEL, 20.0, "the level is raised")
+        await self._until(lambda: leader().state.level >= LEVEL_0_24, 20.0, "the level is raised")
         rows = [
             NodePrice({"class": labels["class"]}, price, parts_of(has))
             for labels, has, price in NODES.values()

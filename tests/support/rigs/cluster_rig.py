@@ -380,7 +380,6 @@ class Rig:
 
 
 def member(name: str, role: str = "voter", slots: int = 2, site: Site = NO_SITE) -> ClusterMember:
-    level = 1 if site == NO_SITE else LEVEL
     return ClusterMember(
-        name, f"{name}.test:7411", f"{name}.test:7410", role, "1.0", slots, None, site.labels(), level=level
+        name, f"{name}.test:7411", f"{name}.test:7410", role, "1.0", slots, None, site.labels(), level=LEVEL
     )  # type: ignore[arg-type]

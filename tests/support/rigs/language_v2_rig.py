@@ -141,11 +141,12 @@ async def v2(
             rng=random.Random(1),
         )
         workers = LanguageWorkers(coordinator, registry, services)
+        level_max, coordinator.cluster.level_max = coordinator.cluster.level_max, lambda: level
         log.open(coordinator)
         coordinator.leader.roster.attach("w1", workers, capacity=100)
         await coordinator.wait_leading()
-        if level > 1:
-            await raise_level(coordinator, level)
+        coordinator.cluster.level_max = level_max
+        await raise_level(coordinator, level)
         background = asyncio.create_task(coordinator.serve())
         try:
             yield LanguageV2Rig(Rig(coordinator, log, workers), workers)

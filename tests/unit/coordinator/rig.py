@@ -16,6 +16,7 @@ from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
 from node.coordinator.run.commands import MemberUp
 from node.coordinator.settings import Settings
+from node.coordinator.state.feature_levels import LEVEL
 from node.features import schema
 from node.language.messages import ControlPlan, SegmentResult, Task
 from node.worker.messages import AttemptLoss, TaskFrame, TaskOutcome
@@ -188,7 +189,7 @@ async def running(
     capacity: int = 1000,
     seed: int = 1,
     serve: bool = False,
-    level: int = 1,
+    level: int = LEVEL,
     **more: Any,
 ) -> AsyncIterator[Rig]:
     """Yield a rig with a leading coordinator and one worker. `level` is the cluster feature level."""
@@ -204,9 +205,11 @@ async def running(
     workers = FakeWorkers(coordinator, behave or echo({plan.hash: plan for plan in plans.values()}))
     background = None
     try:
+        level_max, coordinator.cluster.level_max = coordinator.cluster.level_max, lambda: level
         log.open(coordinator)
         coordinator.leader.roster.attach("w1", workers, capacity=capacity)
         await coordinator.wait_leading()
+        coordinator.cluster.level_max = level_max
         if level > coordinator.state.level:
             await raise_level(coordinator, level)
         background = asyncio.create_task(coordinator.serve()) if serve else None

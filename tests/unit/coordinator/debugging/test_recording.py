@@ -27,7 +27,7 @@ from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
 from node.language import codec
 from node.language.messages import Concurrency, RateLimit, SegmentResult, StepError, Usage
-from node.schema.feature_levels import RECORDING_LEVEL
+from node.schema.feature_levels import LEVEL_0_22
 from tests.patching import patches_for
 from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.plans import Seg, make_plan, put, retrying, spawns, waits
@@ -40,7 +40,7 @@ BREAKER = BreakerName("default", "s", "d").id
 class World:
     """A state machine, with a `StateRecorder` that captures each state for comparison."""
 
-    def __init__(self, *plans, level=RECORDING_LEVEL):
+    def __init__(self, *plans, level=LEVEL_0_22):
         self.state, self.witness, self.now, self.ended = schema().state(), StateRecorder(), 1000.0, {}
         self.state.level = level
         self.do(*map(put, plans))
@@ -346,9 +346,9 @@ def test_values_that_the_record_has_are_not_in_the_recording_also_after_a_retry(
 
 def test_an_execution_started_below_the_feature_level_stays_unrecorded():
     plan = make_plan([Seg()])
-    world = World(plan, level=RECORDING_LEVEL - 1)
+    world = World(plan, level=1)
     world.do(start(plan))
-    world.state.level = RECORDING_LEVEL
+    world.state.level = LEVEL_0_22
     world.finish()
     assert (world.ended["x"].recording, world.ended["x"].moves, world.witness.moved) == (0, 0, {})
 

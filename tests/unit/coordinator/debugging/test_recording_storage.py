@@ -27,7 +27,7 @@ from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
 from node.language.messages import ClassifiedDataUse, NewDataKey, SegmentResult, StepError, Wait
-from node.schema.feature_levels import RECORDING_LEVEL
+from node.schema.feature_levels import LEVEL_0_22
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, done, put, start
 
@@ -45,7 +45,7 @@ class Cluster:
         self.machine = Machine()
         self.moves = {}  # recording number -> its encoded events
         self.voters = []
-        self.do(c.RaiseLevel(RECORDING_LEVEL))
+        self.do(c.RaiseLevel(LEVEL_0_22))
         self.do(put(PLAN))
 
     def do(self, command, after=0.0):
@@ -73,7 +73,7 @@ class Cluster:
         return self.machine.state.executions[x.id]
 
     def wait(self, seconds):
-        self.do(c.RaiseLevel(RECORDING_LEVEL), after=seconds)
+        self.do(c.RaiseLevel(LEVEL_0_22), after=seconds)
 
     def voter(self, name, **settings):
         """Open a voter. Reopening an existing one loses its unflushed data, as a kill would."""

@@ -9,7 +9,7 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.identity.sites import NO_SITE, Site, site_of
-from node.schema.feature_levels import REGIONS_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.coordinator.cluster.test_members import HASH, answer, member, refusal, token, up
 from tests.unit.coordinator.plans import Machine
@@ -22,14 +22,14 @@ def described(site: Site) -> dict[str, object]:
 
 
 def joins(id: str, site: Site, hash: bytes = HASH) -> c.AdmitMember:
-    return c.AdmitMember(hash, member(id, level=REGIONS_LEVEL, **described(site)))
+    return c.AdmitMember(hash, member(id, level=LEVEL_0_24, **described(site)))
 
 
 def reports(id: str, site: Site = NO_SITE, **fields: object) -> c.MemberUp:
-    return msgspec.structs.replace(up(id, **(described(site) | fields)), level=REGIONS_LEVEL)
+    return msgspec.structs.replace(up(id, **(described(site) | fields)), level=LEVEL_0_24)
 
 
-def cluster(*sites: Site, level: int = REGIONS_LEVEL) -> Machine:
+def cluster(*sites: Site, level: int = LEVEL_0_24) -> Machine:
     """Return a machine with members n0, n1, … and a join token with one use left."""
     machine = Machine()
     machine.do(token(uses=len(sites) + 1), *(joins(f"n{at}", site) for at, site in enumerate(sites)))
@@ -89,14 +89,12 @@ def test_an_eighth_region_is_refused_at_a_join_without_spending_the_token_and_at
 )
 def test_site_labels_that_no_options_can_produce_are_rejected(fields: dict[str, object]):
     machine = cluster(NO_SITE, EU)
-    assert (
-        refusal(machine, c.AdmitMember(HASH, member("new", level=REGIONS_LEVEL, **fields))) == "member_site"
-    )
+    assert refusal(machine, c.AdmitMember(HASH, member("new", level=LEVEL_0_24, **fields))) == "member_site"
     assert "\x1b" not in answer(machine, reports("n0", **fields)).message
 
 
 def test_below_the_feature_level_site_labels_are_unchecked_and_bad_names_are_ignored():
-    machine = cluster(EU, EU, level=REGIONS_LEVEL - 1)
+    machine = cluster(EU, EU, level=1)
     machine.do(reports("n0", US), reports("n1", labels={"=region": "EU\x1b[2J"}))
     assert (site_in(machine, "n0"), site_in(machine, "n1")) == (US, NO_SITE)
 

@@ -43,7 +43,6 @@ from node.features.debugging.breakpoints.table import Breakpoint
 from node.features.executions.explanations.why import explain_execution
 from node.features.queues.queries import ForceBreakerState, ListBreakers
 from node.language.messages import BREAKPOINT, SegmentResult, StepError, Wait
-from node.schema.feature_levels import BREAKPOINTS_LEVEL
 from tests.support.rigs.forwarding_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
@@ -338,7 +337,7 @@ async def test_a_step_that_stops_at_a_breakpoint_is_no_probe(tmp_path):
         stopped.append(task)
         return SegmentResult({}, (), None, {}, None, Wait(0, BREAKPOINT, name="bp-1"))
 
-    async with service(tmp_path, behave, level=BREAKPOINTS_LEVEL) as rig:
+    async with service(tmp_path, behave) as rig:
         await open_breaker(rig, sink)
         await rig.engine.commands.propose(
             AddBreakpoint("default", "bp-1", Breakpoint("w", "s0", "", 10, 0, "", 0), 60)
@@ -408,7 +407,7 @@ async def test_a_breaker_and_its_parked_attempts_survive_a_restart(tmp_path):
 async def test_a_breaker_that_is_forced_open_stays_open_and_why_names_the_operator(tmp_path):
     sink = Sink()
     sink.down = False
-    async with service(tmp_path, sink, level=2) as rig:
+    async with service(tmp_path, sink) as rig:
         await rig.run()
         (view,) = await engine_of(rig.engine).call_leader(ListBreakers())
         assert (view.state, view.calls, view.failures) == ("closed", 1, 0)
