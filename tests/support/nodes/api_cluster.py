@@ -37,7 +37,6 @@ def rig(tenant: Tenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
         rest_after_beats=10**9,
     )
     monkeypatch.setattr(cluster_rig, "RAFT", patient)
-    member = cluster_rig.member
     never = dict.fromkeys(("replace_after_s", "lag_s", "even_after_s", "learner_patience_s"), DEADLINE_S)
     autopilot = replace(cluster_rig.AUTOPILOT, stable_s=0.0, first_stable_s=0.0, **never)
     rig = tenant.node.call(Rig, tmp_path / "cluster", autopilot)

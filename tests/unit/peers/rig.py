@@ -68,12 +68,13 @@ def mesh(
     cluster_id: str = CLUSTER,
     settings: PeerSettings | None = None,
     role: NodeRole = "voter",
+    version: str = "1.0",
 ) -> Mesh:
     server, client = contexts(node_id, cluster_id, role) if tls else (None, None)
     return Mesh(
         node_id=node_id,
         cluster_id=cluster_id,
-        version="1.0",
+        version=version,
         server_tls=server,
         client_tls=client,
         settings=settings or quick(),

@@ -493,8 +493,22 @@ async def test_an_incompatible_protocol_is_rejected_and_the_older_side_is_named(
         assert await last_error(a, b) == transcribed(b.address, f"{theirs[0]}..{theirs[1]}", "1..2")
 
 
+async def test_a_node_from_before_the_last_release_is_refused_in_both_directions(caplog) -> None:
+    async with strangers(mesh("new"), mesh("old", version="0.22.0")) as (new, old):
+        for dialler, other in ((old, new), (new, old)):
+            dialler.mesh.set_address(other.mesh.node_id, other.address)
+            dialler.mesh.want(other.mesh.node_id, TASK)
+            error = await until(lambda: dialler.status(other.mesh.node_id).last_error)  # noqa: B023
+            assert (
+                "node old runs version 0.22.0, and a rolling upgrade works only from 0.23.0: stop all"
+                in error
+            )
+        assert not new.heard
+    assert {record.peer for record in caplog.records if record.event == "links.refused_by"} == {"new", "old"}
+
+
 async def test_overlapping_protocol_ranges_connect() -> None:
-    newer = mesh("b", settings=quick(protocol_min=1, protocol_max=3))
+    newer = mesh("b", settings=quick(protocol_min=1, protocol_max=3), version="0.23.0")
     async with strangers(mesh("a"), newer) as (a, b):
         a.mesh.set_address("b", b.address)
         a.mesh.want("b", TASK)

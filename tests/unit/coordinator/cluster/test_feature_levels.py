@@ -5,9 +5,10 @@ A node that does not support the level stops without changing its data.
 
 from __future__ import annotations
 
+import asyncio
+
 import msgspec
 import pytest
-from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
@@ -20,18 +21,22 @@ from node.coordinator.state.feature_levels import (
     check_level_supported,
     level_support,
 )
-from node.coordinator.state.limits import DataLimits, Limits
 from node.coordinator.state.state import State
 from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, RequestInvalid
 from node.features import schema
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_22, LEVEL_0_23
 from raft.effects import Role
+from raft.errors import StorageFull
 from tests.support.rigs.cluster_rig import Rig
 from tests.transcripts import transcribed
 from tests.unit.coordinator.cluster.test_members import HASH, member, token
-from tests.unit.coordinator.plans import Machine, chain, failed, retrying
-from tests.unit.coordinator.rig import MemoryLog, member_up, raise_level, running, settle
+from tests.unit.coordinator.plans import Machine
+from tests.unit.coordinator.rig import MemoryLog, member_up, raise_level, running
 from tests.waiting import until
+
+RELEASED = 0
+"""The number of commands that the last release has."""
 
 
 def up_at(id: str, level: int) -> c.MemberUp:
@@ -172,7 +177,7 @@ async def test_a_replica_that_stopped_in_the_middle_of_an_entry_is_never_flushed
             rig.engine.replica.apply(index + 1, rig.log.term, [batch])
         await rig.engine.replica.flush()
     store = LiveStore(tmp_path / "live.db", schema())
-    assert store.load()[0].level == 1
+    assert store.load()[0].level == LEVEL
     store.close()
 
 
@@ -211,75 +216,80 @@ async def test_a_snapshot_of_a_higher_level_is_refused_whole(tmp_path):
     store.close()
 
 
-@pytest.mark.parametrize(("level", "written_s"), [(1, 0), (2, 7)])
-async def test_retry_after_is_logged_once_all_members_can_read_it(tmp_path, level, written_s):
-    plan = chain(1, policy=retrying(2, initial_interval_s=0.0))
-    refusal = replace(failed(), retry_after_s=7)
-    async with running(tmp_path, {"plan": plan}, behave=lambda task: refusal) as rig:
-        await member_up(
-            rig.engine,
-            id="n1",
-            address="a:1",
-            api_address="a:2",
-            role="voter",
-            version="2",
-            slots=2,
-            level=level,
-        )
-        await rig.engine.cluster.raise_level()
-        await rig.engine.starts.start([rig.request()])
-        await settle()
-        written = [
-            command.result.retry_after_s
-            for _, entry in rig.log.entries
-            for batch in map(schema().decode, entry)
-            for command in batch.commands
-            if isinstance(command, c.Completed)
-        ]
-    assert written[:1] == [written_s]
+async def test_a_new_cluster_has_the_current_level_before_it_leads(tmp_path):
+    async with running(tmp_path, {}) as rig:
+        [first, *_] = [schema().decode(batch) for _, entry in rig.log.entries for batch in entry]
+        assert first.commands == [c.RaiseLevel(LEVEL)]
 
 
-async def test_data_limits_are_replicated_once_all_members_support_them(tmp_path):
-    limits = Limits(write_window=3, data=DataLimits(holds_max=1))
-    async with running(tmp_path, {}, settings=Settings(limits=limits), level=7) as rig:
-        await settle()
-        assert rig.engine.state.limits == Limits(write_window=3)
-        await raise_level(rig.engine, 8)
-        assert rig.engine.state.limits == limits
+def log_of_old_cluster(level: int) -> MemoryLog:
+    """Return a log in which n1 is up and n2 is down, and both last ran a release of this level."""
+    machine, log = machine_of(n1=level, n2=level), MemoryLog()
+    machine.do(c.MemberDown("n2"), c.RaiseLevel(level))
+    log.entries, log.term = [(1, [batch]) for batch in machine.log], 1
+    return log
 
 
-async def test_a_data_class_key_is_rejected_until_all_members_can_read_its_row(tmp_path):
-    async with running(tmp_path, {}, level=7) as rig:
-        with pytest.raises(Conflict, check=transcribed("8")):
-            await rig.engine.cluster.put_encrypted("default", "classes", "key", b"sealed", instead_of=b"")
+@pytest.mark.parametrize("level", [LEVEL_0_1, LEVEL_0_22])
+async def test_the_data_of_an_old_release_is_raised_although_a_member_is_missing(tmp_path, level):
+    async with running(tmp_path, {}, log=log_of_old_cluster(level), level=LEVEL_0_23) as rig:
+        state = rig.engine.state
+        assert state.level == LEVEL_0_23
+        assert {id: each.up for id, each in state.membership.members.items()} == {"n1": True, "n2": False}
+        await raise_level(rig.engine, LEVEL)
+        assert level_support(state.membership.members.values()) == (LEVEL_0_23, LEVEL, ("n2",))
+        await rig.engine.commands.propose(c.RemoveMember("n2"))
+        assert await rig.engine.cluster.raise_level()
+
+
+async def test_a_leader_that_cannot_raise_an_old_level_tries_again_and_does_not_lead(
+    tmp_path, monkeypatch, caplog
+):
+    monkeypatch.setattr("node.coordinator.coordinator._RAISE_AGAIN_S", 0.0)
+    log = log_of_old_cluster(LEVEL_0_22)
+    log.error = StorageFull("the disk is full")
+
+    async def free_the_disk():
+        await until(lambda: caplog.text.count("cannot be raised") > 1)
+        was_leading, log.error = log.coordinator.is_leading, None
+        return was_leading
+
+    freeing = asyncio.create_task(free_the_disk())
+    async with running(tmp_path, {}, log=log, level=LEVEL_0_23) as rig:
+        assert (await freeing, rig.engine.state.level) == (False, LEVEL_0_23)
+
+
+@pytest.mark.parametrize("level", [2, 18])
+async def test_the_log_of_an_unreleased_level_is_refused(tmp_path, level):
+    with pytest.raises(LevelUnknown, match=f"feature level {level}, .* run release 0.23.0"):
+        async with running(tmp_path, {}, log=log_of_old_cluster(level)):
+            pass
 
 
 class PutLater(c.Command, frozen=True, tag=9999):
     """A command of a feature level that not every member supports."""
 
-    feature_level = 2
+    feature_level = LEVEL
 
 
 def test_every_unreleased_command_requires_a_feature_level():
-    early = [
-        kind for kind in schema().commands if kind.__struct_config__.tag > 120 and kind.feature_level < 4
-    ]
-    assert early == [], "older replicas stop at these: set feature_level (ADR 0011)"
+    ungated = [kind for kind in schema().commands if kind.feature_level <= LEVEL_0_23]
+    assert len(ungated) == RELEASED, "older replicas stop at a new command: set feature_level (ADR 0011)"
 
 
 async def test_an_unsupported_command_is_rejected_and_the_old_member_is_named(tmp_path):
-    async with running(tmp_path, {}) as rig:
+    async with running(tmp_path, {}, level=LEVEL_0_23) as rig:
         await member_up(
             rig.engine,
             id="n1",
             address="a:1",
             api_address="a:2",
             role="voter",
-            version="0.1.0",
+            version="0.23.0",
             slots=2,
-            level=1,
+            level=LEVEL_0_23,
         )
-        with pytest.raises(Conflict, check=transcribed("2", "n1 (0.1.0)")):
+        with pytest.raises(Conflict, check=transcribed(LEVEL, "n1 (0.23.0)")):
             await rig.engine.commands.propose(PutLater())
         assert not rig.engine.leader.proposer.inbox_commands
 
@@ -289,7 +299,7 @@ async def test_an_unsupported_command_is_rejected_and_the_old_member_is_named(tm
 
 async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_or_gone(tmp_path):
     rig = Rig(tmp_path)
-    rig.feature_level = 2
+    rig.feature_level = LEVEL + 1
     try:
         leader = await rig.found("n1")
         await rig.join("w1", role="worker")
@@ -303,15 +313,19 @@ async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_
                 role=role,
                 version="2",
                 slots=2,
-                level=2,  # type: ignore[arg-type]
+                level=LEVEL + 1,
             )
         view = await leader.control.view()
-        assert (view.feature_level, view.feature_level_max) == (1, 2)
+        assert (view.feature_level, view.feature_level_max) == (LEVEL, LEVEL + 1)
         assert view.feature_level_held_by == ["w2"]
         await leader.control.remove("w2", force=True)
-        await until(lambda: leader.coordinator.state.level == 2)
+        await until(lambda: leader.coordinator.state.level == LEVEL + 1)
         view = await leader.control.view()
-        assert (view.feature_level, view.feature_level_max, view.feature_level_held_by) == (2, 2, [])
+        assert (view.feature_level, view.feature_level_max, view.feature_level_held_by) == (
+            LEVEL + 1,
+            LEVEL + 1,
+            [],
+        )
         assert leader.raft.status().role is Role.LEADER
     finally:
         await rig.close()

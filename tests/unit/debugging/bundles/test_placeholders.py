@@ -14,6 +14,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.retries import in_doubt_writes, write_errors
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.retry_state import Finding, LostWrite, RetryState
+from node.coordinator.state.old_levels import level_19
 from node.errors import Forbidden, NotRecorded, RequestInvalid
 from node.features.debugging.bundles.format import builder, visitor
 from node.features.debugging.bundles.format.builder import build_bundle as made_of
@@ -110,9 +111,7 @@ def test_an_unclassified_field_is_treated_as_user_data():
 
 
 def test_error_codes_that_the_engine_depends_on_are_preserved():
-    looked_at = (
-        in_doubt_writes._NOT_SENT | in_doubt_writes._REQUEST_NOT_BUILT | in_doubt_writes._NOT_CONNECTED
-    )
+    looked_at = level_19.NOT_SENT | in_doubt_writes._NOT_CONNECTED
     looked_at |= write_errors.UNKNOWN_OUTCOME | write_errors._FAILED_MIDWAY
     assert looked_at <= CODES
 
