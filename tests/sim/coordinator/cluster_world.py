@@ -577,6 +577,7 @@ class ClusterWorld:
                         None,
                         {},
                         key=node.name.encode(),
+                        level=LEVEL,
                     )
                     await coordinator.cluster.admit(token.hash, member)
 

@@ -208,6 +208,7 @@ class Node:
                 settings=CoordinatorSettings(feature_level=rig.feature_level),
             )
         site = rig.sites.get(name, NO_SITE)
+        self.coordinator.cluster.level_max = lambda: rig.level_max
         self.coordinator.may_lead = not site.is_witness
         view = View(rig.links, name)
         self.calls = MemoryCalls(rig.links, name)
@@ -295,7 +296,7 @@ class Rig:
         self.tasks = Tasks(self.links)
         self.nodes: dict[str, Node] = {}
         self.sites: dict[str, Site] = {}  # Optional. Set a node's site before it starts.
-        self.feature_level = LEVEL
+        self.feature_level = self.level_max = LEVEL
         self.compile_payload: CompileFunction = language_compiler(V1_STEP_TYPES, LanguageSettings())
 
     async def found(self, name: str = "n1") -> Node:

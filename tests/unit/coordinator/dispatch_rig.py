@@ -304,6 +304,7 @@ class Node(Worker):
             rng=cluster.rng,
             run_blocking=_at_once,
         )
+        self.coordinator.cluster.level_max = lambda: cluster.level_max
         super().__init__(cluster, node_id, "voter")
         self.coordinator.attach_log(Log(cluster, node_id))
         self.workers = RemoteWorkers(
@@ -329,6 +330,8 @@ async def _at_once(work: Any) -> Any:
 
 class Cluster:
     """Owns the nodes, the network and the shared log."""
+
+    level_max = LEVEL
 
     def __init__(self, directory: Path, plans: dict[str, ControlPlan], behave: Behave | None) -> None:
         self.directory = directory
@@ -448,6 +451,7 @@ class Cluster:
                 info.queues,
                 info.labels,
                 key=id.encode(),
+                level=info.level,
             )
             await self.coordinator.cluster.admit(token.hash, member)
 
@@ -504,6 +508,7 @@ async def cluster_of(
     behave: Behave | None = None,
     ready: bool = True,
     worker_slots: int = 2,
+    level: int = LEVEL,
     **settings: Any,
 ) -> AsyncIterator[Cluster]:
     """Yield a cluster of voters (v1, v2, …) and workers, led by v1.
@@ -511,6 +516,7 @@ async def cluster_of(
     By default, all nodes are members, are up, and have a session. Invariants are checked on exit.
     """
     cluster = Cluster(directory, plans, behave)
+    cluster.level_max = level
     for number in range(1, voters + 1):
         (directory / f"v{number}").mkdir(parents=True)
         cluster.add_voter(f"v{number}", **settings)

@@ -19,6 +19,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.feature_levels import LEVEL
 from node.features import schema
 from node.language.messages import ControlPlan, SegmentResult, Task
+from node.schema.feature_levels import SERVED_LEVEL_MIN
 from node.worker.messages import AttemptLoss, TaskFrame, TaskOutcome
 from raft.driver import LeaderReady
 
@@ -193,6 +194,7 @@ async def running(
     **more: Any,
 ) -> AsyncIterator[Rig]:
     """Yield a rig with a leading coordinator and one worker. `level` is the cluster feature level."""
+    assert level >= SERVED_LEVEL_MIN, "no leader serves a lower level; use `Machine` for its rules"
     log = log or MemoryLog()
     coordinator = Coordinator(
         directory,
@@ -225,7 +227,9 @@ async def running(
 
 async def member_up(coordinator: Coordinator, **fields: Any) -> Any:
     """Record that a member is up, as its first report to the leader would. Return the member."""
-    return await coordinator.commands.propose(MemberUp(**{"queues": None, "labels": {}} | fields))
+    return await coordinator.commands.propose(
+        MemberUp(**{"queues": None, "labels": {}, "level": LEVEL} | fields)
+    )
 
 
 async def raise_level(coordinator: Coordinator, level: int) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -29,7 +30,7 @@ from node.worker.messages import AttemptLoss, TaskOutcome
 from raft import errors as raft_errors
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying, spawns, waits
-from tests.unit.coordinator.rig import MemoryLog, encode, raise_level, running, settle
+from tests.unit.coordinator.rig import MemoryLog, encode, running, settle
 from tests.waiting import until
 
 ONE = chain(1)
@@ -108,11 +109,11 @@ async def test_a_key_gives_the_same_execution_again_even_after_its_end(tmp_path)
 
 
 async def test_a_key_in_quotes_is_the_same_key(tmp_path):
-    """This applies only once every node supports it. Otherwise a retry through another node would start twice."""
-    async with running(tmp_path, {"plan": ONE}, level=1) as rig:
-        old = await rig.run(idempotency_key='"k"')
-        assert (await rig.run(idempotency_key="k")).id != old.id
-        await raise_level(rig.engine, 2)
+    async with running(tmp_path, {"plan": ONE}) as rig:
+        with patch(
+            "node.coordinator.leader.admission.starts.plain_key", str
+        ):  # Release 0.1.0 stored the quotes.
+            old = await rig.run(idempotency_key='"k"')
         assert (await rig.run(idempotency_key='"k"')).id == old.id, "it is remembered as it was sent"
         # the form that a batch derives from its header
         for plain, quoted in (
@@ -776,7 +777,8 @@ async def test_workflows_are_versioned_by_content_and_survive_a_restart(tmp_path
         first = await rig.engine.workflows.register(workflow_id="w", payload=b"one", name="W")
         second = await rig.engine.workflows.register(workflow_id="w", payload=b"two")
         again = await rig.engine.workflows.register(workflow_id="w", payload=b"one")
-        assert [first.version, second.version, again.version] == [1, 2, 1]
+        last = await rig.engine.workflows.register(workflow_id="w", payload=b"two")
+        assert [first.version, second.version, again.version, last.version] == [1, 2, 1, 2]
         await rig.engine.replica.flush()
     async with running(tmp_path, plans, log=log) as rig:
         view = await rig.run(workflow=None, workflow_id="w")

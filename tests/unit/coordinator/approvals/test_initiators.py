@@ -10,7 +10,9 @@ from node.coordinator.run.approvals.initiators import initiators_max
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_1
 from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, start, waits
 
 ANN = Caller("token:4f1c (ann)", "default", "operator", "token")
@@ -19,9 +21,9 @@ ROOT = Caller("local:root", "default", "admin", "local")
 PLAN = make_plan([Seg(), Seg(after=[0])])
 
 
-def machine(level: int = 5) -> Machine:
+def machine(level: int = LEVEL) -> Machine:
     it = Machine(PLAN)
-    it.do(c.MemberUp("n1", "a:1", "a:2", "voter", "1", 1, None, {}, 5))
+    it.do(c.MemberUp("n1", "a:1", "a:2", "voter", "1", 1, None, {}, LEVEL))
     it.do(c.RaiseLevel(level))
     return it
 
@@ -52,7 +54,7 @@ def test_the_caller_is_the_initiator_and_schedules_and_webhooks_have_none(
 
 
 def test_initiators_are_not_stored_until_every_member_supports_the_field() -> None:
-    assert initiators_of(start_execution(machine(level=4))) == (None, False)
+    assert initiators_of(start_execution(machine(level=LEVEL_0_1))) == (None, False)
 
 
 def test_a_caller_who_retries_an_execution_becomes_an_initiator() -> None:

@@ -10,7 +10,7 @@ import pytest
 from node.coordinator.leader.workers.drain_deadlines import ends_in_time
 from node.coordinator.state.limits import Limits
 from node.worker.messages import AttemptLoss
-from node.worker.task_protocol import CancelAttempts, GiveBack, GiveUp
+from node.worker.task_protocol import CancelAttempts, GiveUp
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
 from tests.unit.coordinator.plans import Seg, done, make_plan
 
@@ -216,14 +216,3 @@ async def test_a_repeated_drain_does_not_extend_the_deadline_and_undraining_clea
         await cluster.coordinator.cluster.drain_member("w1")
         await asyncio.sleep(20)
         assert cluster.where(id) == ["w1"]
-
-
-@virtual
-async def test_below_the_feature_level_a_node_drains_as_without_a_deadline(tmp_path):
-    async with two_workers(tmp_path, feature_level=13) as cluster:
-        id, _ = await running_on_w1(cluster, "read")
-        member = await cluster.coordinator.cluster.drain_member("w1", within_s=1)
-        cluster.workers["w1"].agent.drain(1)
-        await asyncio.sleep(3)
-        assert (member.draining, member.gone_by, cluster.where(id)) == (True, None, ["w1"])
-        assert not cluster.net.sent(GiveBack)

@@ -35,7 +35,7 @@ from tests.unit.coordinator.plans import Machine
 from tests.unit.coordinator.rig import MemoryLog, member_up, raise_level, running
 from tests.waiting import until
 
-RELEASED = 0
+RELEASED = 265
 """The number of commands that the last release has."""
 
 
@@ -299,7 +299,7 @@ async def test_an_unsupported_command_is_rejected_and_the_old_member_is_named(tm
 
 async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_or_gone(tmp_path):
     rig = Rig(tmp_path)
-    rig.feature_level = LEVEL + 1
+    rig.feature_level, rig.level_max = LEVEL + 1, LEVEL
     try:
         leader = await rig.found("n1")
         await rig.join("w1", role="worker")
@@ -318,6 +318,8 @@ async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_
         view = await leader.control.view()
         assert (view.feature_level, view.feature_level_max) == (LEVEL, LEVEL + 1)
         assert view.feature_level_held_by == ["w2"]
+        rig.level_max = LEVEL + 1
+        assert not await leader.coordinator.cluster.raise_level()
         await leader.control.remove("w2", force=True)
         await until(lambda: leader.coordinator.state.level == LEVEL + 1)
         view = await leader.control.view()

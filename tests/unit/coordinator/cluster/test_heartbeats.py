@@ -112,7 +112,7 @@ async def test_a_worker_repeats_its_last_heartbeat_for_a_new_leader(tmp_path):
 
 @virtual
 async def test_no_heartbeat_is_logged_until_all_members_can_read_it(tmp_path):
-    async with cluster_of(tmp_path, PLANS, behave=stay_running) as cluster:
+    async with cluster_of(tmp_path, PLANS, behave=stay_running, level=LEVEL_0_23) as cluster:
         id, beat = await start_on(cluster, "v1", level=LEVEL_0_23)
         entries = len(cluster.entries)
         beat(1)

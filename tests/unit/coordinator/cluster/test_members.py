@@ -13,6 +13,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import ClusterMember, MembersLimits, secret_hash
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import StoreDamaged
@@ -20,7 +21,7 @@ from node.coordinator.state.store.stores import Stores
 from node.errors import Conflict, NotFound, NotLeader, Overloaded, RequestInvalid
 from node.features import schema
 from tests.unit.coordinator.plans import Machine, chain, image
-from tests.unit.coordinator.rig import MemoryLog, member_up, running
+from tests.unit.coordinator.rig import MemoryLog, member_up, running, settle
 
 HASH = secret_hash(b"secret")
 
@@ -31,6 +32,7 @@ def member(id: str = "n2", **fields: object) -> ClusterMember:
         "api_address": f"{id}:7401",
         "role": "voter",
         "version": "1",
+        "level": LEVEL,
         "slots": 4,
         "queues": None,
         "labels": {},
@@ -41,7 +43,7 @@ def member(id: str = "n2", **fields: object) -> ClusterMember:
 
 def up(id: str = "n1", **fields: object) -> c.MemberUp:
     m = member(id, **fields)
-    return c.MemberUp(id, m.address, m.api_address, m.role, m.version, m.slots, m.queues, m.labels)
+    return c.MemberUp(id, m.address, m.api_address, m.role, m.version, m.slots, m.queues, m.labels, m.level)
 
 
 def token(
@@ -381,6 +383,7 @@ async def test_a_follower_rejects_membership_changes(tmp_path):
 
 async def test_an_undecodable_command_is_rejected_before_it_reaches_the_log(tmp_path):
     async with running(tmp_path, {}) as rig:
+        await settle()
         before = len(rig.log.entries)
         known = member_up(
             rig.engine, id="n1", address="a", api_address="b", role="voter", version="1", slots=1

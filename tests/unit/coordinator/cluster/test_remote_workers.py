@@ -12,6 +12,7 @@ from node.coordinator.leader.workers import remote_workers as remote_module
 from node.coordinator.leader.workers import session_sink as sink_module
 from node.features.executions.explanations.why import explain_execution
 from node.language.messages import StepPolicy
+from node.schema.feature_levels import LEVEL_0_23
 from node.worker import agent as agent_module
 from node.worker.messages import AttemptLoss
 from node.worker.task_protocol import (
@@ -500,7 +501,7 @@ async def test_one_majority_confirms_the_leader_for_the_heartbeats_of_many_worke
 
 @virtual
 async def test_a_worker_without_a_leader_stops_its_writes_before_the_leader_gives_them_up(tmp_path):
-    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stay_running) as cluster:
+    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stay_running, level=LEVEL_0_23) as cluster:
         await dispatch_only_to(cluster, "w1")
         read, write = await cluster.start("read"), await cluster.start("write")
         pool = cluster.workers["w1"].pool

@@ -363,7 +363,7 @@ def test_a_recording_uses_the_feature_level_and_limits_that_applied_at_the_time(
     world.finish()
     timeline = world.witness.timeline("x")
     noted = [turn.move.rules for turn in timeline.turns if hasattr(turn.move, "rules")]
-    assert [(rules.level, rules.journal_max) for rules in noted] == [(15, 200_000), (16, 5)]
+    assert [(rules.level, rules.journal_max) for rules in noted] == [(19, 200_000), (20, 5)]
     assert (timeline.record.error.code, timeline.exact_until) == ("history_too_long", None)
 
 
@@ -381,4 +381,4 @@ def test_ordinary_reports_add_no_recorded_events_even_on_a_freshly_started_repli
     world.do(start(plan))
     world.state._rules = schema().state().rules()  # as it is after a load
     world.finish()
-    assert (world.ended["x"].moves, world.ended["x"].told, world.witness.check()) == (1, 3, 4)
+    assert (world.ended["x"].moves, world.ended["x"].journaled_reports, world.witness.check()) == (1, 3, 4)

@@ -16,6 +16,7 @@ from node.coordinator.operations import (
     SkipOperation,
     TerminateOperation,
 )
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import executions_without_next_step
 from node.coordinator.state.store.history import HistoryReader, HistoryStore
 from node.coordinator.state.store.history_pages import HistoryPage, HistoryPlan, HistoryRow
@@ -29,7 +30,7 @@ from node.language.messages import StepPolicy
 from tests.support.rigs.forwarding_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying
-from tests.unit.coordinator.rig import MemoryLog, running
+from tests.unit.coordinator.rig import MemoryLog, raise_level, running
 
 ONE = chain(1, effect="write")
 THREE = chain(3, level=2)
@@ -122,7 +123,7 @@ async def test_terminate_stops_a_running_attempt_and_drops_its_late_result(tmp_p
         await settle()
         again = await rig.engine.executions.get(view.id, steps=True)
         assert (again.status, again.node_results) == ("terminated", {})
-        assert [step.status for step in again.steps] == ["cancelled", "pending"]
+        assert [step.status for step in again.steps] == ["outcome_unknown", "pending"]
         assert rig.engine.stats()["reports_dropped_total"] == 1
         await rig.engine.replica.flush()
         assert (await rig.engine.executions.get(view.id)).status == "terminated"
@@ -411,16 +412,16 @@ def test_a_copied_page_replaces_the_row_of_an_execution_that_was_retried_since(t
     store.close()
 
 
-@pytest.mark.parametrize("level", [1, 2])
-async def test_the_actor_is_the_login_and_a_claimed_name_is_recorded_separately(tmp_path, level):
+async def test_the_actor_is_the_login_and_a_claimed_name_is_recorded_separately(tmp_path):
     mallory = Caller("token:4f1c (mallory)", "default", "operator", "token", everywhere=True)
-    was = {"by": mallory.subject, "claimed_by": "ann"} if level == 2 else {"by": mallory.subject}
+    was = {"by": mallory.subject, "claimed_by": "ann"}
 
     def behave(task):
         return None if task.segment == 0 else failed(THREE, 1)
 
-    async with running(tmp_path, {"plan": THREE}, behave=behave, level=level) as rig:
+    async with running(tmp_path, {"plan": THREE}, behave=behave) as rig:
         engine = rig.engine
+        await raise_level(engine, LEVEL)
 
         async def actors_in_history(id):
             """Return the operator actions in the history, with their actors."""
@@ -463,6 +464,5 @@ async def test_the_actor_is_the_login_and_a_claimed_name_is_recorded_separately(
                 if each.name == "q"
             ]
             assert (queue.paused_by, queue.claimed_by) == (mallory.subject, was.get("claimed_by", ""))
-            if level == 2:
-                member = await engine.cluster.pause_member("n1", by="ann")
-                assert (member.paused.by, member.paused.claimed_by) == (mallory.subject, "ann")
+            member = await engine.cluster.pause_member("n1", by="ann")
+            assert (member.paused.by, member.paused.claimed_by) == (mallory.subject, "ann")

@@ -295,7 +295,7 @@ def test_loop_state_written_by_an_older_version_does_not_make_replicas_diverge()
     """The older version does not count result bytes. Replicas that were upgraded at different times must agree."""
     replicas = [Machine(PLAN), Machine(PLAN)]
     for m in replicas:
-        m.do(c.RaiseLevel(2), c.Configure(Limits(loop_results_bytes_max=2)))
+        m.do(c.RaiseLevel(1), c.Configure(Limits(loop_results_bytes_max=2)))
         x = m.start(PLAN)
         m.report(x, 0, spawns(PLAN, 0, ITEMS[:4], at_once=1))
         complete_item(m, x, 0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from node.coordinator.run import commands as c
 from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.executions.scopes import held_bytes
+from node.coordinator.state.feature_levels import LEVEL
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, open_attempts, spawns, stopped
 
 PLAN = make_plan([Seg(body=1), Seg(scope=1), Seg()])
@@ -14,7 +15,7 @@ ITEMS = [b"\x0a", b"\x0b", b"\x0c", b"\x0d"]
 def machine() -> tuple[Machine, Execution]:
     """Start a loop over four items, two at a time, in parallel with another step."""
     m = Machine(PLAN)
-    m.do(c.RaiseLevel(2))
+    m.do(c.RaiseLevel(LEVEL))
     x = m.start(PLAN)
     m.report(x, 0, spawns(PLAN, 0, ITEMS))
     return m, x

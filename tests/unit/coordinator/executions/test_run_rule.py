@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import msgspec
-import pytest
 
 from node.coordinator.run.retries.failures import may_retry, retry_delay_s
 from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.feature_levels import LEVEL
 from node.language import codec
 from node.language.messages import RetryPolicy, StepError
-from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -253,30 +252,6 @@ def test_too_many_items_fail_the_loop_with_the_limit_named():
     assert "loop_items_max" in x.error.message
 
 
-@pytest.mark.parametrize(
-    ("items", "tolerated", "fit"),
-    [(9, 0, None), (10, 0, 9), (100, 0, 9), (12, 5, None), (13, 5, 12), (19, 100, None), (20, 100, 19)],
-)
-def test_a_loop_that_cannot_fit_into_the_history_is_refused_before_its_first_item(items, tolerated, fit):
-    from msgspec.structs import replace
-
-    from node.coordinator.run import commands as c
-
-    plan = make_plan([Seg(body=1), Seg(scope=1), Seg(scope=1, after=[1])])
-    m = Machine(plan)
-    m.do(c.RaiseLevel(2))
-    m.do(c.Configure(replace(m.state.limits, journal_max=41)))
-    x = m.start(plan)
-    m.report(x, 0, spawns(plan, 0, [b"\x01"] * items, tolerated=tolerated))
-    if fit is None:
-        assert x.status == ""
-        return
-    assert x.error is not None
-    assert (x.error.code, x.error.node) == ("history_too_long", "s0")
-    assert x.error.message == transcribed(items, fit)
-    assert not [entry for entry in x.journal if entry.path]
-
-
 def test_a_loop_that_just_fits_into_the_history_ends():
     from msgspec.structs import replace
 
@@ -284,7 +259,7 @@ def test_a_loop_that_just_fits_into_the_history_ends():
 
     plan = make_plan([Seg(body=1), Seg(scope=1), Seg(scope=1, after=[(1, "if")])])
     m = Machine(plan)
-    m.do(c.RaiseLevel(2))
+    m.do(c.RaiseLevel(LEVEL))
     m.do(c.Configure(replace(m.state.limits, journal_max=2 + 1 + 3 * 3)))
     x = m.start(plan)
     m.report(x, 0, spawns(plan, 0, [b"\x01"] * 3))

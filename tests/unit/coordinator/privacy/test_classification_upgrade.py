@@ -1,29 +1,31 @@
-"""Definitions with `class` and `subject` below feature level 8, and their stored versions after the level rises."""
+"""Definitions with `class` and `subject` that release 0.1.0 stored, when they were editor data."""
 
 from __future__ import annotations
 
 import json
 from typing import Any
+from unittest.mock import patch
 
 import pytest
-from msgspec.structs import astuple
+from msgspec.structs import replace
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.operations import TerminateOperation
 from node.coordinator.run import commands as c
 from node.coordinator.state.state import decode_control
 from node.coordinator.state.tables import encode
-from node.errors import Conflict, RequestInvalid
+from node.errors import RequestInvalid
 from node.features.privacy.classification.data_flow import LEGACY_VERSION_WARNING, DataFlowAnalyzer
 from node.features.privacy.classification.state import PutClassification
 from node.features.privacy.classification.validation import classification_warnings
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.features.privacy.protection.workflow_classification import classification_of
 from node.language.messages import NewDataKey, WorkflowClassification
+from node.schema.feature_levels import LEVEL_0_1
 from node.worker.messages import AttemptLoss
 from tests.support.rigs.classified_data import flow, step
 from tests.transcripts import transcribed
-from tests.unit.coordinator.rig import Rig, raise_level, running, settle
+from tests.unit.coordinator.rig import Rig, running, settle
 
 
 class WithMasterKey:
@@ -36,8 +38,8 @@ def file(*classes: str, **more: Any) -> bytes:
     return json.dumps(flow(*steps, **more)).encode()
 
 
-def cluster(tmp_path, level: int):
-    return running(tmp_path, {}, level=level, compile_payload=language_compiler(), behave=lambda task: None)
+def cluster(tmp_path):
+    return running(tmp_path, {}, compile_payload=language_compiler(), behave=lambda task: None)
 
 
 async def start(rig: Rig, **named: Any) -> None:
@@ -55,42 +57,21 @@ def stored_classification(rig: Rig, id: str) -> WorkflowClassification | None:
 
 
 async def register_as_old_leader(rig: Rig, id: str, raw: bytes) -> None:
-    """Register a workflow as a leader without classification support would."""
+    """Register a workflow as release 0.1.0 did, under the rules of its feature level."""
     compiled = language_compiler()(raw)
-    control = encode(astuple(compiled.control)[:-1])
-    put = c.PutDefinition(compiled.plan, compiled.payload, control)
-    await rig.engine.commands.propose(c.RegisterWorkflow(id, compiled.plan, "", ""), first=put)
-
-
-@pytest.mark.parametrize("name", ["wide", "payment", "Payment", "none"])
-async def test_below_level_8_a_steps_class_is_editor_metadata_and_is_not_replicated(tmp_path, name):
-    async with cluster(tmp_path, 7) as rig:
-        await start(rig, workflow=file(name, name))
-        await rig.engine.workflows.register(workflow_id="w", payload=file(name))
-        await start(rig, workflow_id="w")
-        assert [each.plan.marks for each in rig.engine.state.definitions.values()] == [None, None]
-
-
-@pytest.mark.parametrize("more", [{"subject": "inputs.a"}, {"inputs": {"a": {"class": "health"}}}])
-async def test_below_level_8_unambiguous_classification_is_rejected(tmp_path, more):
-    async with cluster(tmp_path, 7) as rig:
-        with pytest.raises(Conflict, check=transcribed("8")):
-            await start(rig, workflow=file("health", **more))
-        with pytest.raises(Conflict, check=transcribed("8")):
-            await rig.engine.workflows.register(workflow_id="w", payload=file("health", **more))
+    put = c.PutDefinition(compiled.plan, compiled.payload, encode(replace(compiled.control, marks=None)))
+    with patch.object(rig.engine.state, "level", LEVEL_0_1):
+        await rig.engine.commands.propose(c.RegisterWorkflow(id, compiled.plan, "", ""), first=put)
 
 
 @pytest.mark.parametrize("name", ["health", "wide box"])
 async def test_a_version_from_before_the_upgrade_still_runs_without_a_master_key(tmp_path, name):
     raw = file(name, subject="inputs.a", workflow_id="w")
-    async with cluster(tmp_path, 7) as rig:
+    async with cluster(tmp_path) as rig:
         await register_as_old_leader(rig, "w", raw)
-        await rig.engine.workflows.register(workflow_id="w", payload=raw)
-        for level in (7, 8):
-            await raise_level(rig.engine, level)
-            await start(rig, workflow_id="w")
-            await start(rig, workflow=raw)
-            assert stored_classification(rig, "w") is None
+        await start(rig, workflow_id="w")
+        await start(rig, workflow=raw)
+        assert stored_classification(rig, "w") is None
         ways = DataFlowAnalyzer(rig.engine, "default")
         followed = await ways.analyze(await ways.current_plan("w"))
         assert (
@@ -104,7 +85,7 @@ async def test_a_version_from_before_the_upgrade_still_runs_without_a_master_key
 async def test_the_host_of_a_lost_attempt_is_recorded_from_the_stored_classification(tmp_path):
     raw = json.dumps(flow(step("pay", "http", method="POST", url="https://bank.example/{{ inputs.a }}")))
     classification = WorkflowClassification(inputs={"a": ("payment",)}, hosts={"pay": "bank.example"})
-    async with cluster(tmp_path, 8) as rig:
+    async with cluster(tmp_path) as rig:
         rig.engine.signal_cipher.encryption = WithMasterKey()
         await rig.engine.workflows.register(workflow_id="w", payload=raw.encode())
         await rig.engine.commands.propose(PutClassification("default", "w", classification))
@@ -118,13 +99,12 @@ async def test_the_host_of_a_lost_attempt_is_recorded_from_the_stored_classifica
 
 async def test_classification_applies_only_to_the_workflow_that_is_registered_again(tmp_path):
     raw = file("health", "wide")
-    async with cluster(tmp_path, 7) as rig:
+    async with cluster(tmp_path) as rig:
         for id in ("w", "other"):
             await register_as_old_leader(rig, id, raw)
         await start(rig, workflow_id="w")
         await rig.engine.operations.execute(f"{1:026x}", TerminateOperation())
         await rig.engine.replica.flush()
-        await raise_level(rig.engine, 8)
         rig.engine.signal_cipher.encryption = WithMasterKey()
         again = await rig.engine.workflows.register(workflow_id="w", payload=raw)
         assert (again.version, stored_classification(rig, "w").steps) == (1, {"s0": ("health",)})

@@ -147,12 +147,6 @@ def test_a_debug_bundle_masks_the_keys_and_still_finds_them_by_expression():
     assert Masking().visit(m.x.scopes[1, (2,)]).item_keys == {"item.customer": "B"}
 
 
-def test_an_item_key_needs_the_new_feature_level():
-    assert [need.level for need in compiled(loop(BY_CUSTOMER)).needs] == [LEVEL_0_23]
-    own_name = {"concurrency": {"key": "inputs.list.map(item => item.id)[0]", "max": 1}}
-    assert compiled(loop(own_name)).needs == ()
-
-
 @pytest.mark.parametrize(
     ("workflow", "place"),
     [
@@ -175,4 +169,4 @@ def test_a_test_run_of_a_step_with_an_item_key_is_valid(workflow, extent):
         workflow["nodes"][-1]["id"],
         extent,
     )
-    assert LEVEL_0_23 in [need.level for need in compiled(derived.definition).needs]
+    assert b"item" in compiled(derived.definition).control_bytes

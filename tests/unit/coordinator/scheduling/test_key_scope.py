@@ -163,15 +163,6 @@ def compiled(**limit):
     return language_compiler()(json.dumps(definition).encode())
 
 
-def test_a_scope_needs_the_new_feature_level():
-    found = compiled(key="inputs.id", scope="workflow")
-    assert (found.control.concurrency.scope, [need.level for need in found.needs]) == (
-        "workflow",
-        [LEVEL_0_23],
-    )
-    assert compiled(key="inputs.id").needs == ()
-
-
 @pytest.mark.parametrize(("scope", "field"), [("cluster", "scope"), ("tenant", "key")])
 def test_an_unknown_scope_and_a_tenant_scope_without_a_key_are_refused(scope, field):
     with pytest.raises(RequestInvalid) as refused:

@@ -427,13 +427,13 @@ def test_a_childs_key_matches_older_replicas_until_the_feature_level_rises(level
 def test_a_childs_key_uses_nothing_that_another_replica_may_lack(key, before, after):
     """Version 0.1.0 rejects any expression with a newer function, and time zone rules differ between nodes."""
     assert compute_keys_or_shared([key], None, "t", "x", level=1) == [before]
-    assert compute_keys_or_shared([key], None, "t", "x", level=2) == [after]
+    assert compute_keys_or_shared([key], None, "t", "x", level=19) == [after]
 
 
-def test_a_childs_key_uses_the_format_of_release_0_2_0_until_the_feature_level_rises():
+def test_a_childs_key_uses_the_format_of_release_0_1_0_until_the_feature_level_rises():
     context = codec.encode({"n": 1e16})
-    assert compute_keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=2) == ["1e+16"]
-    assert compute_keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=3) == ["10000000000000000"]
+    assert compute_keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=1) == ["1e+16"]
+    assert compute_keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=19) == ["10000000000000000"]
 
 
 async def test_flows_follow_the_keys_and_weights_of_the_fairness_policy(tmp_path):

@@ -8,9 +8,11 @@ from collections import Counter
 import pytest
 
 from node.coordinator.run import commands as c
+from node.coordinator.state.feature_levels import LEVEL
 from node.language.messages import AttemptOccupancy, Fairness, StepPolicy, Usage
 from node.language.policies.resources import GIB
 from tests.transcripts import transcribed
+from tests.unit.coordinator.rig import raise_level
 from tests.unit.coordinator.scheduling.test_resource_allocator import NODE, start_repeatedly
 from tests.unit.coordinator.timed_rig import Step, play, size
 
@@ -170,6 +172,7 @@ def test_reported_usage_is_clamped_to_the_nodes_capacity(tmp_path):
 def test_attempt_time_and_node_time_are_split_at_midnight(tmp_path):
     async def scene(cluster):
         engine = cluster.rig.engine
+        await raise_level(engine, LEVEL)  # This makes n1 a member.
         cluster.add("n1", NODE)
         to_midnight = 86_400 - cluster.leader.cluster_time % 86_400
         for _ in range(int((to_midnight - 30) // 100)):

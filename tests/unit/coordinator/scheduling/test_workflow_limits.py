@@ -89,9 +89,9 @@ def test_on_full_reject_rejects_starts_and_their_keys_can_be_reused():
     assert running_ids(m) == ["2", "4"]
 
 
-@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("level", [1, 19])
 def test_a_start_in_the_same_batch_as_a_completion_follows_the_feature_level(level: int):
-    """Older nodes reject this start, so a replica that accepted it would diverge from them."""
+    """Release 0.1.0 rejected this start, so its log must not start an execution now."""
     plan = limited(on_full="reject")
     m = Machine(plan)
     m.state.level = level
@@ -99,7 +99,7 @@ def test_a_start_in_the_same_batch_as_a_completion_follows_the_feature_level(lev
     end = c.Completed("1", 0, (), m.attempt(x, 0).number, done(plan, 0))
     answers = m.do(end, start(plan, "2"), start(plan, "3")).answers
     assert [type(answer) for answer in answers[1:]] == [
-        CommandRefused if level < 4 else StartAccepted,
+        CommandRefused if level == 1 else StartAccepted,
         CommandRefused,
     ]
 

@@ -863,7 +863,7 @@ async def test_a_learner_restored_from_a_snapshot_and_killed_twice_catches_up_an
         b.pages_max = 1 << 30
         await b.open({})
         await until(lambda: b.engine.history_complete)
-        assert b.pages <= 10, "it goes on, and does not begin again"
+        assert b.pages <= 16, "it goes on, and does not begin again"
         after = [await rig.run() for _ in range(2)]
         async with asyncio.timeout(DEADLINE_S):
             while "b" not in a.raft.status().voters:

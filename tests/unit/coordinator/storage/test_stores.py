@@ -126,7 +126,7 @@ def test_a_row_that_cannot_be_read_is_refused(tmp_path):
 
 def test_a_file_that_sqlite_has_analyzed_is_read(tmp_path):
     store = LiveStore(tmp_path / "live.db", schema())
-    store._connection.execute("INSERT INTO level VALUES (1, 2)")
+    store._connection.execute("INSERT INTO level VALUES (1, 20)")
     store._connection.execute("ANALYZE")
     assert store.load()[1] == 0
     store.close()

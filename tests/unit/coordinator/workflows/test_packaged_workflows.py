@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -38,7 +39,7 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def cluster(directory: Path, *outcomes: str, level: int = 11) -> AsyncIterator[Rig]:
+async def cluster(directory: Path, *outcomes: str, level: int = LEVEL_0_23) -> AsyncIterator[Rig]:
     left = list(outcomes)
 
     def behave(task: Task) -> SegmentResult | AttemptLoss:
@@ -122,9 +123,10 @@ async def test_a_task_does_not_skip_the_queue_for_a_worker_that_lacks_its_packag
 
 
 async def test_a_stored_workflow_gets_no_package_that_came_later(tmp_path: Path) -> None:
-    async with cluster(tmp_path, level=10) as rig:
+    async with cluster(tmp_path) as rig:
         old = {"packages": {"acme": "1"}, "nodes": [{"id": "a", "type": "acme.shout"}]}
-        await register(rig, old)
+        with patch("node.coordinator.leader.versions.registry._required_packages", lambda _: ()):
+            await register(rig, old)  # Release 0.1.0 ignored `packages`.
         add(rig.engine.state, acme("1"))
         stored = rig.engine.workflows.get("w").payload or b""
         assert (await rig.engine.definition_cache.compiled(stored)).control.packages
@@ -156,12 +158,6 @@ async def test_a_definition_is_not_stored_if_its_package_is_removed_before_the_c
         with pytest.raises(Conflict, check=transcribed("acme==1")):
             await register(rig, querying())
         assert not rig.engine.state.definitions
-
-
-async def test_plans_below_level_11_have_nothing_that_older_replicas_would_drop(tmp_path: Path) -> None:
-    async with cluster(tmp_path, level=10) as rig:
-        await register(rig, one_step("http", url="/", client="crm"))
-        assert [each.plan.connections for each in rig.engine.state.definitions.values()] == [()]
 
 
 @pytest.mark.parametrize(

@@ -47,7 +47,10 @@ async def test_a_truncated_recording_shows_the_correct_past_states_or_none():
         timeline = timeline_of(x, definition, moved[:count])
         shown = count if count >= migrations[1] else migrations[0] if count >= migrations[0] else 0
         reached = timeline.after(len(timeline.turns) - 1) if timeline.turns else None
-        assert (reached.moves + bool(reached.told) if reached else 0, timeline.exact_until) == (shown, None)
+        assert (reached.moves + bool(reached.journaled_reports) if reached else 0, timeline.exact_until) == (
+            shown,
+            None,
+        )
         check_states(
             timeline, {place: state for place, state in states.items() if place[0] + bool(place[1]) <= shown}
         )
