@@ -37,7 +37,6 @@ from node.identity.join_messages import (
     CALL_BYTES_MAX,
     JOIN_PATH,
     MEMBERS_MAX,
-    WITNESS_PROTOCOL,
     JoinAdmission,
     JoinCall,
     JoinProblem,
@@ -407,14 +406,6 @@ async def test_a_version_that_is_too_old_or_too_new_is_told_which_side_to_upgrad
         assert refused.value.reason == "protocol_unknown"
         assert founder.admissions == []
         await join(tmp_path, founder, protocol_min=1, protocol=2)
-
-
-async def test_a_node_that_knows_no_witnesses_admits_none(founded: tuple[Path, NodeIdentity], tmp_path: Path):
-    async with listening(Founder(*founded), protocol=(1, 1)) as founder:
-        founder.make_token()
-        with pytest.raises(JoinRefused, check=transcribed("0.21")) as refused:
-            await join(tmp_path, founder, protocol_min=WITNESS_PROTOCOL, protocol=WITNESS_PROTOCOL)
-        assert (refused.value.reason, founder.admissions) == ("witness_too_early", [])
 
 
 async def test_a_node_that_is_a_member_does_not_join_again(founder: Founder, tmp_path: Path):

@@ -58,7 +58,7 @@ class Rig(PoolUnderTest):
 
     def frame(self, step_type, *, tenant="shop", data=None, **options):
         definition = with_pins(definition_of(step_type, data or {}), (PIN,))
-        frame = super().frame(step_type, definition=definition, level=11, **options)
+        frame = super().frame(step_type, definition=definition, level=20, **options)
         return msgspec.structs.replace(frame, tenant=tenant, workflow="refund")
 
     async def waiting(self, how, path="", step="t.wait", **options):

@@ -13,7 +13,7 @@ from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import ForkOperation, SkipOperation, TerminateOperation
 from node.coordinator.run.approvals.approval_requests import closed_max
 from node.coordinator.state.invariants import check_invariants
-from node.errors import Conflict, NotFound, RequestInvalid
+from node.errors import NotFound, RequestInvalid
 from node.features.approvals.change_requests.pending_approvals import pending_approvals_for
 from node.features.approvals.change_requests.render import WaitingApproval
 from node.features.approvals.conversations.responses import ApprovalResponse
@@ -301,21 +301,6 @@ async def test_a_supplied_result_is_validated_against_the_form() -> None:
                 await operate(it.engine, id, fork({**result, "limit": "all"}))
             view = await operate(it.engine, id, fork({**result, "limit": 3}))
             assert output(await it.end(view.id))["value"]["limit"] == 3
-
-
-@pytest.mark.parametrize("data", [{"title": "Well?"}, {"link": True}, {"form": FORM}, {}])
-async def test_a_cluster_with_older_members_rejects_newer_approval_features(data: dict[str, Any]) -> None:
-    payload = approval_workflow(**data)
-    if not data:
-        payload["nodes"].append(node("tell", "log", message="still open"))
-        payload["edges"] += edges("boss.remind>tell")
-    async with v2(level=5) as it:
-        with pytest.raises(Conflict, check=transcribed("6")):
-            await it.start(payload)
-        id = await waiting(it, approval_workflow())
-        await send(it, id, NAME, YES, ANN)
-        await it.end(id)
-        assert (await it.engine.executions.live_or_ended(id))[0].closed is None
 
 
 def test_an_older_leader_does_not_mistake_a_decision_for_one_item_for_a_plain_signal() -> None:

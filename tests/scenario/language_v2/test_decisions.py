@@ -80,19 +80,14 @@ def refused(code: str, message: Transcribed | None = None) -> Any:
     )
 
 
-@pytest.fixture(params=[1, 2], ids=["level 1", "level 2"])
-def level(request: pytest.FixtureRequest) -> int:
-    return int(request.param)
-
-
 # ---- valid decisions ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("is_early", [False, True], ids=["late", "early"])
 async def test_an_invalid_decision_is_rejected_with_the_expected_format_and_the_step_waits(
-    level: int, is_early: bool
+    is_early: bool,
 ) -> None:
-    async with v2(level=level) as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=is_early), "go" if is_early else "approval:boss")
         for payload in [*NOT_DECISIONS, {**YES, "claimed_by": "ann"}, {**YES, "aproved": False}]:
             with refused("decision_invalid", transcribed('{"approved": true}', '{"approved": false}')):
@@ -117,8 +112,8 @@ async def test_a_decision_sent_as_a_payload_reference_is_rejected_with_the_reaso
         assert waits(it, id) == ["approval:boss"]
 
 
-async def test_the_approver_is_the_login_and_a_supplied_name_is_only_a_claim(level: int) -> None:
-    async with v2(level=level) as it:
+async def test_the_approver_is_the_login_and_a_supplied_name_is_only_a_claim() -> None:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=False), "approval:boss")
         view = await send(it, id, "approval:boss", {**YES, "by": "the boss", "comment": "fine"}, EVE)
         assert view.signal == SignalView(True, [])
@@ -135,7 +130,7 @@ async def test_the_approver_is_the_login_and_a_supplied_name_is_only_a_claim(lev
         }
         history = await it.engine.executions.history(id)
         details = [event.detail for event in history if event.type == "signal_received"]
-        assert details == [{"name": "approval:boss"} | ({"by": "local:eve"} if level == 2 else {})]
+        assert details == [{"name": "approval:boss", "by": "local:eve"}]
 
 
 async def test_an_invalid_decision_buffered_by_an_earlier_release_is_ignored() -> None:
@@ -167,9 +162,9 @@ async def test_an_invalid_decision_buffered_by_an_earlier_release_is_ignored() -
     ],
 )
 async def test_an_approval_is_decided_by_its_approvers_alone(
-    level: int, is_early: bool, approvers: list[str], who: Caller
+    is_early: bool, approvers: list[str], who: Caller
 ) -> None:
-    async with v2(level=level) as it:
+    async with v2() as it:
         id = await waiting(
             it, approval_workflow(first=is_early, approvers=approvers), "go" if is_early else "approval:boss"
         )
@@ -273,8 +268,8 @@ async def test_a_computed_signal_name_cannot_bypass_the_approvers() -> None:
 # ---- names -----------------------------------------------------------------------------------------------------
 
 
-async def test_an_unknown_signal_name_is_rejected_with_the_valid_names(level: int) -> None:
-    async with v2(level=level) as it:
+async def test_an_unknown_signal_name_is_rejected_with_the_valid_names() -> None:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(), "go")
         text = transcribed("approve:boss", "go", "approval:boss")
         with refused("signal_unknown", text):
@@ -284,8 +279,8 @@ async def test_an_unknown_signal_name_is_rejected_with_the_valid_names(level: in
             await send(it, view.id, "go", 1, ANN)
 
 
-async def test_an_early_signal_is_reported_as_buffered_and_delivered_later(level: int) -> None:
-    async with v2(level=level) as it:
+async def test_an_early_signal_is_reported_as_buffered_and_delivered_later() -> None:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(), "go")
         view = await send(it, id, "approval:boss", YES, ANN)
         assert view.signal == SignalView(False, ["go"])
@@ -308,8 +303,8 @@ def reminded(name: str) -> dict[str, Any]:
     }
 
 
-async def test_a_decision_after_the_timeout_decides_the_follow_up_approval(level: int) -> None:
-    async with v2(level=level) as it:
+async def test_a_decision_after_the_timeout_decides_the_follow_up_approval() -> None:
+    async with v2() as it:
         id = await waiting(it, reminded("approval:manager"), "mailed", patience="1ms")
         view = await send(it, id, "approval:manager", YES, ANN)
         assert view.signal == SignalView(False, ["mailed"])
@@ -317,8 +312,8 @@ async def test_a_decision_after_the_timeout_decides_the_follow_up_approval(level
         assert output(await it.end(id)) == ANN.subject
 
 
-async def test_a_decision_that_no_step_can_take_is_rejected_with_the_awaited_signals(level: int) -> None:
-    async with v2(level=level) as it:
+async def test_a_decision_that_no_step_can_take_is_rejected_with_the_awaited_signals() -> None:
+    async with v2() as it:
         id = await waiting(it, reminded("approval:again"), "mailed", patience="1ms")
         text = transcribed("approval:manager", "mailed", "approval:again")
         with refused("not_waiting", text):

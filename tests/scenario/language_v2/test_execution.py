@@ -323,13 +323,6 @@ async def test_a_dead_letter_names_its_item():
     assert (found_dead_letters[0].error.place, found_dead_letters[0].error.item) == ("share[1]", "138")
 
 
-async def test_item_details_are_not_logged_in_a_cluster_with_older_versions():
-    async with v2(level=1) as node_:
-        view = await node_.run(halves("{{ [138] }}"))
-    assert view.error is not None
-    assert (view.error.path, view.error.place, view.error.item) == ((), "", "")
-
-
 class Shop:
     """A fake shop that responds with 503 to the orders in `refused`."""
 
@@ -378,7 +371,7 @@ async def test_a_retry_runs_only_the_unfinished_items():
 
 async def test_a_loop_that_failed_before_an_upgrade_resumes_after_it():
     shop = Shop("3")
-    async with v2(http=shop, level=2) as node_:
+    async with v2(http=shop, level=19) as node_:
         view = await node_.run(orders("{{ range(0, 6) }}"))
         assert view.status == "failed"
         shop.refused.clear()

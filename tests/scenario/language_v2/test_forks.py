@@ -16,7 +16,7 @@ from tests.support.rigs.language_v2_rig import output, v2
 from tests.transcripts import transcribed
 
 FORK = "f" * 26
-UNRECORDED = 14  # the last feature level at which forks have only the source's record
+UNRECORDED = 1  # the feature level at which forks have only the source's record
 ALONE = {"policy": {"priority": 5}}  # a task of its own
 
 

@@ -11,7 +11,7 @@ from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import ForkOperation, RetryOperation, SkipOperation
 from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.coordinator.state.limits import Limits
-from node.errors import Conflict, Overloaded, RequestInvalid, Unavailable
+from node.errors import Conflict, Overloaded, RequestInvalid
 from node.features.access.policies.state import PutGrant
 from node.features.approvals.signed_links.queries import GetSignalLinkTarget
 from node.features.executions.control.queries import operate
@@ -374,17 +374,3 @@ async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing()
 
 
 # ---- clusters of two versions ----------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("data", [{"needed": 2}, {"not_starter": True}])
-async def test_quorum_and_initiator_exclusion_are_rejected_with_older_members(data: dict[str, Any]) -> None:
-    async with v2(level=4) as it:
-        for attempt in (
-            it.start(approval_workflow(**data)),
-            it.register("ask", {"language": 2} | approval_workflow(**data)),
-        ):
-            with pytest.raises((Conflict, Unavailable), check=transcribed("needed", "not_starter", "5")):
-                await attempt
-        id = await waiting(it, approval_workflow(needed=1, not_starter=False), by=ANN)
-        await send(it, id, NAME, YES, ANN)
-        assert results(await it.end(id))["boss"]["approved"] is True

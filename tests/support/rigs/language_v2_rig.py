@@ -34,6 +34,7 @@ from node.language.runtime.executor import run_segment
 from node.language.steps.base import HttpClient, Services, Settings, StepType
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json, to_json
+from node.schema.feature_levels import SERVED_LEVEL_MIN
 from node.worker.task_errors import error_result
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Rig, raise_level
 
@@ -127,7 +128,10 @@ async def v2(
     level: int = LEVEL,
     limits: Limits | None = None,
 ) -> AsyncIterator[LanguageV2Rig]:
-    """Run a leading coordinator and a worker that executes real steps. `level` is the cluster feature level."""
+    """Run a leading coordinator and a worker that executes real steps.
+
+    `level` is the cluster feature level. One that no leader serves gives executions as that release stored them.
+    """
     registry = {**V1_STEP_TYPES, **(step_types or {})}
     settings = Settings(allow_http=http is not None, allow_localhost=True)
     services = Services(settings, now=lambda: datetime.now(UTC), http=http, step_types=step_types or {})
@@ -141,12 +145,14 @@ async def v2(
             rng=random.Random(1),
         )
         workers = LanguageWorkers(coordinator, registry, services)
-        level_max, coordinator.cluster.level_max = coordinator.cluster.level_max, lambda: level
+        served = max(level, SERVED_LEVEL_MIN)
+        level_max, coordinator.cluster.level_max = coordinator.cluster.level_max, lambda: served
         log.open(coordinator)
         coordinator.leader.roster.attach("w1", workers, capacity=100)
         await coordinator.wait_leading()
         coordinator.cluster.level_max = level_max
-        await raise_level(coordinator, level)
+        await raise_level(coordinator, served)
+        coordinator.state.level = level
         background = asyncio.create_task(coordinator.serve())
         try:
             yield LanguageV2Rig(Rig(coordinator, log, workers), workers)

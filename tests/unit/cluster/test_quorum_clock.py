@@ -142,17 +142,6 @@ async def test_a_voter_that_is_away_counts_for_an_hour():
     assert leader.off_s() == -600.0
 
 
-async def test_the_local_clock_is_used_if_a_majority_runs_an_older_release():
-    leader = Leader(voters=3)
-    leader.ahead_s = 7.0
-    await leader.hear(n2=None)
-    assert leader.clocks.now() == NEVER, "n3 may still tell its clock"
-    await leader.hear(n3=None)
-    assert leader.off_s() == 7.0
-    await leader.hear(n3=0.0)
-    assert leader.off_s() == 0.0
-
-
 async def test_the_wait_for_silent_voters_is_limited(caplog):
     leader = Leader(voters=5)
     await leader.hear(n2=-3.0)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,7 +13,7 @@ import pytest
 from cryptography import x509
 
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.pki.trust_follower import SERVICE_NAME_RETRY_S, TrustFollower
+from node.cluster.pki.trust_follower import TrustFollower
 from node.cluster.pki.trust_wire import RENEW, RenewalRequest, decode
 from node.errors import Unavailable
 from node.identity import authority
@@ -50,7 +50,7 @@ class Leader:
             return self._of.sign(csr, "aaaa", role="voter", hosts=[POD])
 
 
-async def test_a_certificate_without_the_service_name_is_renewed_at_once_and_then_rarely(
+async def test_a_certificate_without_the_service_name_is_renewed_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as older:
@@ -83,13 +83,10 @@ async def test_a_certificate_without_the_service_name_is_renewed_at_once_and_the
             await leader.heard.wait()
 
     async with asyncio.timeout(20):
-        await some_rounds()
-        assert leader.signed == 1, "an older leader is not asked again and again"
         leader.is_new = True
-        now += timedelta(seconds=SERVICE_NAME_RETRY_S)
         await some_rounds()
     running.cancel()
-    assert leader.signed == 2
+    assert leader.signed == 1
     names = read_certificate(identity_manager.identity.node_cert).extensions
     hosts = names.get_extension_for_class(x509.SubjectAlternativeName).value
     assert hosts.get_values_for_type(x509.DNSName) == [POD, SERVICE]

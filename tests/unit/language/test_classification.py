@@ -57,7 +57,7 @@ def warned(*nodes: Json, **top: Any) -> dict[str, str]:
     return {found.path: found.message for found in findings_of(planned(*nodes, **top))}
 
 
-def test_the_control_plan_has_the_classification_and_needs_feature_level_8() -> None:
+def test_the_control_plan_has_the_classification() -> None:
     payload = workflow(
         step("pay", "http", ["health"], url="https://me@API.bank.example:8443/" + IBAN),
         step("ping", "http", "health", url="https://other.example"),
@@ -75,7 +75,6 @@ def test_the_control_plan_has_the_classification_and_needs_feature_level_8() -> 
         {"each": PERSONAL, "pay": HEALTH, "ping": HEALTH},
         {"pay": "api.bank.example"},
     )
-    assert [need.level for need in feature_requirements_of(plan.definition, plan.control())] == [8]
 
 
 def test_items_that_have_a_class_do_not_become_personal() -> None:

@@ -53,7 +53,6 @@ def test_every_segment_gets_the_labels_beside_its_own_and_stays_as_it_is(level: 
     assert [replace(each, policy=None) for each in labelled.control.segments] == [
         replace(each, policy=None) for each in plain.control.segments
     ]
-    assert ([need.level for need in labelled.needs], plain.needs) == ([10], ())
 
 
 @both_levels

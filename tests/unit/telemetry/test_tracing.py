@@ -23,7 +23,7 @@ from node.telemetry.trace_ids import (
 from node.telemetry.tracing import Tracer, TraceSettings
 from tests.support.servers.otlp import black_hole, receiver
 from tests.unit.coordinator.plans import chain
-from tests.unit.coordinator.rig import member_up, running
+from tests.unit.coordinator.rig import running
 
 CALLER = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 SHORT = ",".join(f"k{number}={'y' * 95}" for number in range(2))
@@ -65,13 +65,9 @@ async def test_only_a_traceparent_enters_an_execution(tmp_path: Path, text: str,
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [taken, taken]
 
 
-async def test_the_state_of_a_trace_enters_an_execution_once_all_members_can_read_it(tmp_path: Path) -> None:
+async def test_the_state_of_a_trace_enters_an_execution(tmp_path: Path) -> None:
     trace = format_trace(CALLER[3:35], CALLER[36:52], sampled=True, state="shop=1,other=x y")
     async with running(tmp_path, {"plan": chain(1)}, behave=lambda task: None) as rig:
-        await member_up(
-            rig.engine, id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=2
-        )
-        await rig.engine.cluster.raise_level()
         (view,) = await rig.engine.starts.start([rig.request(trace=trace)])
         await operate(rig.engine, view.id, ForkOperation("f", "s0", trace=trace))
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [trace, trace]

@@ -230,7 +230,7 @@ def _digest(id: str, operation: ForkOperation) -> bytes:
     """Return the request digest that is stored with the idempotency key."""
     values = [operation.inputs, sorted(operation.results.items())]
     fields = [id, operation.step, *([operation.digest] if operation.digest else values)]
-    if operation.needs_recording_level:
+    if operation.needs_recording or operation.is_paused:
         fields += [operation.at, operation.path, operation.workflow, operation.version, operation.is_paused]
     return hashlib.sha256(msgspec.msgpack.encode(fields)).digest()[:16]
 

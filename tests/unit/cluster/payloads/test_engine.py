@@ -454,7 +454,7 @@ ONE = chain(1)
 class Unreadable:
     """A fake payload service and key store that cannot read or decrypt anything."""
 
-    has_older_members = checks_classification = False
+    checks_classification = False
 
     def for_members(self, value: bytes) -> bytes:
         return value

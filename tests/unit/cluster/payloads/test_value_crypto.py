@@ -11,12 +11,11 @@ from pathlib import Path
 import pytest
 
 from node.cluster.payloads.value_crypto import ValueCrypto
-from node.errors import RequestInvalid, Unavailable
+from node.errors import Unavailable
 from node.features import schema
 from node.features.kv.queries import ListKv, PutKvMutation
 from node.features.kv.state import CHANGES, VALUES
 from node.language import codec
-from node.language.values import Bytes
 from node.values.encrypted_format import ENCRYPTED_TEXT_PLACEHOLDER
 from tests.support.rigs.forwarding_rig import engine_of
 from tests.transcripts import transcribed
@@ -54,20 +53,6 @@ async def test_a_value_that_only_looks_encrypted_can_be_read(cluster: Cluster) -
     assert await crypto.values([encrypted], "shop") == [codec.encode("secret")]
     with pytest.raises(Unavailable, check=transcribed()):
         await crypto.values([encrypted], "open")
-
-
-async def test_new_values_are_readable_by_members_of_the_previous_release(cluster: Cluster) -> None:
-    level = 1
-    crypto = ValueCrypto(cluster.leader, schema().extensions, lambda: level)
-    file = codec.encode({"file": Bytes(b"a", "text/plain"), "n": 2**70})
-    assert codec.decode(crypto.for_members(file)) == {
-        "file": {"$bytes": "YQ==", "type": "text/plain"},
-        "n": 2.0**70,
-    }
-    with pytest.raises(RequestInvalid, check=transcribed()):
-        crypto.for_members(codec.encode(10**400))
-    level = 2
-    assert crypto.for_members(file) == file
 
 
 async def test_a_kv_value_is_encrypted_and_its_operation_id_does_not_reveal_it(cluster: Cluster) -> None:

@@ -175,13 +175,16 @@ def test_an_offset_with_seconds_preserves_the_day_and_the_instant() -> None:
     assert evaluate("toEpoch(parseDate('1971-01-01', 'Africa/Monrovia'))") == 365 * 86400 + 44 * 60 + 30
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.23.0"])
 def test_the_function_table_records_which_calls_older_releases_reject(release: str) -> None:
-    """Replicas of both releases compute policy keys, so the differences must be known."""
+    """Policy keys are computed while the logs of both releases are applied, so the differences must be known."""
     # This code runs in the older release, so it uses the names of that release.
     code = (
         "import json; from workflow.level2.functions import FUNCTIONS as F;"
         "print(json.dumps({name: [row.least, row.most] for name, row in F.items()}))"
+        if release == "0.1.0"
+        else "import json; from node.language.v2.expressions.functions import FUNCTIONS as F;"
+        "print(json.dumps({name: [row.arguments_min, row.arguments_max] for name, row in F.items()}))"
     )
     done = subprocess.run(
         [sys.executable, "-P", "-c", code],

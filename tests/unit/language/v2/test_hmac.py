@@ -11,7 +11,6 @@ from node.coordinator.compiler import language_compiler
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.values import Bytes
-from node.schema.feature_levels import LEVEL_0_23
 from tests.transcripts import transcribed
 
 KEY = "the-secret-key"
@@ -132,16 +131,6 @@ USES: dict[str, dict[str, Any]] = {
     "subject": {"subject": CALL},
     "facts.signed": {"facts": {"signed": CALL}},
 }
-
-
-@pytest.mark.parametrize("path", USES)
-def test_a_call_anywhere_in_a_workflow_needs_the_new_feature_level(path: str) -> None:
-    def paths(payload: str) -> list[str]:
-        return [need.path for need in language_compiler()(payload.encode()).needs if need.level == LEVEL_0_23]
-
-    payload = json.dumps({"language": 2, "nodes": [NUMBER], **USES[path]})
-    assert paths(payload) == [path]
-    assert paths(payload.replace("hmac('k', ", "sha256(")) == []
 
 
 def test_facts_are_checked_in_a_workflow_with_a_very_long_integer() -> None:

@@ -7,7 +7,6 @@ import json
 import pytest
 
 from node.coordinator.payload_validation import check_payload
-from node.errors import Conflict, Unavailable
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.steps.base import StepFailed, StepType
@@ -76,11 +75,8 @@ def test_the_response_is_committed_before_the_next_step_runs():
     assert ([each.steps for each in plan.segments], plan.responders) == ([(0, 1), (2,)], (1,))
 
 
-async def test_the_step_needs_feature_level_20_and_does_not_replace_a_custom_type_of_its_name():
-    async with v2(level=19) as old:
-        with pytest.raises((Conflict, Unavailable), match=r"`respond`.*level 20"):
-            await old.start(flow(step("a", "respond")))
+async def test_the_step_does_not_replace_a_custom_type_of_its_name():
     own = {"respond": StepType("respond", (), "write", lambda step, *_: dict(step.data), needs_data=False)}
-    async with v2(level=19, step_types=own) as old:  # At this level, a plan cannot have a built-in one.
+    async with v2(step_types=own) as old:
         assert output(await old.run(flow(step("a", "respond", status="sent")))) == {"status": "sent"}
     assert "respond" not in BUILTIN_NAMES

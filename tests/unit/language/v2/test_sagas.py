@@ -23,7 +23,6 @@ from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.difference import diff_definitions
 from node.language.versions.fingerprint import definition_fingerprint
 from node.language.versions.three_way_merge import merge_definitions
-from node.schema.feature_levels import LEVEL_0_23
 from tests.support.findings import findings_of
 from tests.support.rigs.saga_rig import step, undoable, workflow
 from tests.transcripts import transcribed
@@ -136,27 +135,6 @@ def test_an_invalid_workflow_is_rejected_at_the_wrong_field(case):
     with pytest.raises(LoadError) as raised:
         plan_of(tree)
     assert (raised.value.problems[0].path, raised.value.problems[0].message) == (path, transcribed())
-
-
-@pytest.mark.parametrize(
-    ("path", "tree"),
-    [
-        ("nodes[0].policy.undo", workflow(SAGA)),
-        ("policy.finally", workflow([A, C], **FINALLY)),
-        ("policy.deadline", workflow([A], deadline="1h")),
-        ("policy.on_failure", workflow([A], on_failure="alert")),
-        ("policy.key", workflow([A], key="inputs.order")),
-        ("policy.debounce", workflow([A], debounce={"wait": "1s", "max_wait": "2s"})),
-        ("policy.batch", workflow([A], batch={"size": 2, "wait": "2s"})),
-        ("nodes[2]", workflow([A, B, RACE], "a first", "b first")),
-        ("nodes[0]", workflow([RESTART])),
-        ("nodes[0].data.wait", workflow([step("a", "sub_workflow", workflow_id="x", wait=False)])),
-    ],
-)
-def test_each_setting_needs_the_new_feature_level(path, tree):
-    plan = plan_of(tree)
-    needs = feature_requirements_of(plan.definition, plan.control())
-    assert [(each.level, each.path) for each in needs] == [(LEVEL_0_23, path)]
 
 
 @pytest.mark.parametrize("policy", [{"undo": "b"}, {"undo": None}, {"undo_if_in_doubt": False}])
