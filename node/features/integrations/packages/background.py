@@ -18,7 +18,6 @@ from node.features.integrations.packages.folders import PackageFolders
 from node.features.integrations.packages.machines import ClusterMachines, MachineKind, own_machine
 from node.features.integrations.packages.removal import RELEASE, serve_release
 from node.identity.sites import site_of
-from node.schema.feature_levels import LEVEL_0_23
 
 MACHINE: Final = "packages.machine"
 MACHINES: Final = "packages.machines"
@@ -93,8 +92,6 @@ class PackageService(BackgroundService):
     async def _sync(self) -> dict[str, str]:
         if self.node.site.is_witness:
             raise Unavailable("a witness has no packages")
-        if self.node.level() < LEVEL_0_23:  # the catalog would be empty, so every folder would be removed
-            raise Unavailable("this node does not know the cluster's feature level yet")
         return await self.environments.sync()
 
     async def _on_sync(self, caller: str, changes: bytes) -> bytes:
