@@ -97,7 +97,9 @@ class MemberUp(InternalCommand, frozen=True, tag=17):
     @classmethod
     def of(cls, member: ClusterMember, *, level: int) -> MemberUp:
         """Return the member's last report, with another feature level."""
-        return cls(**{name: getattr(member, name) for name in cls.__struct_fields__} | {"level": level})
+        fields = {name: getattr(member, name) for name in cls.__struct_fields__}
+        fields["level"] = level
+        return cls(**fields)
 
     def apply(self, t: Transition) -> CommandResponse:
         member = ClusterMember(
