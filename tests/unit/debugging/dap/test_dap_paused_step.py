@@ -20,7 +20,7 @@ class Masking:
     async def at(self, *_: Any, **__: Any) -> Any:
         got = {"input": {"card": "[payment]", "total": 5}}
         return SimpleNamespace(
-            step_values=SimpleNamespace(got=got),
+            step_values=SimpleNamespace(inputs=got),
             execution=SimpleNamespace(node_results={"order": got["input"]}),
             inputs={},
             variables={},
