@@ -312,7 +312,9 @@ nav: # An entry without a title uses the first heading of its page.
       - internals/adding-features.md
       - internals/extension-points.md
       - internals/refactoring.md
+      - internals/console.md
       - internals/testing.md
+      - internals/importer-coverage.md
       - internals/raft.md
       - internals/gossip.md
       - internals/verification.md

@@ -105,6 +105,8 @@ def numbers() -> ImportCoverage:
             "To avoid copying secrets, the Airflow importer removes strings that are assigned to names such as "
             "`password` or `token`. It also removes them from the original code that it quotes in comments. It does "
             "not detect secrets with other names.",
+        ],
+        method=[
             f"The tests import {len(dags)} of Airflow's example DAGs ({sum(map(len, dags))} tasks), and compare the "
             "tasks, their order, trigger rules and retries with Airflow. The tests also run custom DAGs with "
             f"branches and trigger rules. They check that each of the {run} tasks in those DAGs runs, is skipped or "

@@ -110,6 +110,8 @@ NOTES = [
     "An HTTP Request node imported from n8n sends up to ten requests at a time, with Thaiyyal Node's `Accept`, "
     "`User-Agent` and `Idempotency-Key` headers. If a response is a single JSON number or string, the output item "
     "has that value in its `data` field.",
+]
+METHOD = [
     "The tests compare each imported workflow with its n8n original: the result, which node fails, the requests "
     "sent, and the output of each node outside loops. They do not compare schedule times or the MySQL, email, Slack "
     "and AI Agent nodes.",
@@ -126,4 +128,5 @@ def numbers() -> ImportCoverage:
         compared_with=f"n8n {VERSION}",
         table=TABLE,
         notes=NOTES,
+        method=METHOD,
     )

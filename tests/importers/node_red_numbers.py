@@ -72,7 +72,7 @@ def numbers() -> ImportCoverage:
         compared=len(json.loads(cases.RECORDED.read_text(encoding="utf-8")).keys() - FLOWS.keys()),
         compared_with="Node-RED's `debug` output or HTTP response",
         table=TABLE,
-        notes=[
+        method=[
             f"Importing Node-RED's example flows produces {len(workflows)} workflows, one for each node that starts "
             f"a flow. Of these, {whole} import completely, and {len(workflows) - whole} contain a node that cannot "
             "be converted.",

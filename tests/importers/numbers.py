@@ -34,7 +34,8 @@ class ImportCoverage:
     - `compared`: the number of runs or files whose result matches the other engine.
     - `compared_with`: the reference, such as "the interpreter in `moto`".
     - `table`: the conversion table, by kind of construct.
-    - `notes`: paragraphs below the table, such as what cannot be compared and why.
+    - `notes`: paragraphs for users, below the table.
+    - `method`: paragraphs about the tests, such as what cannot be compared and why.
     """
 
     engine: str
@@ -45,6 +46,7 @@ class ImportCoverage:
     compared_with: str
     table: Sequence[Row]
     notes: Sequence[str] = field(default=())
+    method: Sequence[str] = field(default=())
 
 
 def verdicts_of(imports: Iterable[ImportResult]) -> Counter[Verdict]:

@@ -1,4 +1,4 @@
-"""Generates docs/reference/importers.md from `manual.txt` and statistics: `python -m tests.importers.page`."""
+"""Generates the importer reference and the importers' test coverage: `python -m tests.importers.page`."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from tests.importers.numbers import ImportCoverage, verdicts_of
 
 HERE = Path(__file__).parent
 PAGE = HERE.parents[1] / "docs/reference/importers.md"
+COVERAGE = HERE.parents[1] / "docs/internals/importer-coverage.md"
 
 _VERDICTS = {"same": "Same", "different": "Different", "not_carried_over": "Not carried over"}
 
 
-def page() -> str:
-    """Return the page. Raises `FileNotFoundError` if the source files of an engine are missing."""
+def pages() -> dict[Path, str]:
+    """Return the text of both pages. Raises `FileNotFoundError` if the source files of an engine are missing."""
     engines: list[ImportCoverage] = [
         import_module(f"tests.importers.{engine}_numbers").numbers()
         for engine in ENGINES
@@ -27,8 +28,9 @@ def page() -> str:
     head = "<!-- Written by `python -m tests.importers.page`, from tests/importers/manual.txt and *_numbers.py. -->"
     title, _, manual = (HERE / "manual.txt").read_text().partition("\n")
     sections = [line for each in engines for line in _section(each)]
-    lines = [title, head, manual.rstrip("\n"), *sections, *_summary(engines)]
-    return "\n".join(lines) + "\n"
+    reference = [title, head, manual.rstrip("\n"), *sections]
+    coverage = ["# Test coverage of the importers", head, "", *_summary(engines)]
+    return {PAGE: "\n".join(reference) + "\n", COVERAGE: "\n".join(coverage) + "\n"}
 
 
 def _row(*cells: object) -> str:
@@ -42,7 +44,6 @@ def _wrapped(paragraph: str) -> str:
 
 
 def _summary(engines: list[ImportCoverage]) -> Iterator[str]:
-    yield from ("", "## Test coverage", "")
     yield _wrapped(
         "The tests in `tests/importers` import the files below and compare the results with the original engines. "
         "A file is *complete* if all its constructs can be converted. "
@@ -59,6 +60,10 @@ def _summary(engines: list[ImportCoverage]) -> Iterator[str]:
         yield _row(each.title, *(f"{figure:,}" for figure in figures), each.compared_with)
     yield ""
     yield from (f"- {each.title}: {each.files}." for each in engines)
+    for each in engines:
+        yield from ("", f"## {each.title}")
+        for paragraph in each.method:
+            yield from ("", _wrapped(paragraph))
 
 
 def _section(numbers: ImportCoverage) -> Iterator[str]:
@@ -71,4 +76,5 @@ def _section(numbers: ImportCoverage) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(page())
+    for path, text in pages().items():
+        path.write_text(text)

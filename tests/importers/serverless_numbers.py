@@ -84,6 +84,8 @@ def numbers() -> ImportCoverage:
         notes=[
             "The importer reads Serverless Workflow 1.0. It rejects version 0.8, which is a different language. An "
             "imported workflow's input must be an object.",
+        ],
+        method=[
             "The tests run every scenario of the Serverless Workflow conformance kit, with a local server replacing "
             "Swagger Petstore and httpbin. The specification's examples have no expected outputs, so their results "
             "are not checked.",

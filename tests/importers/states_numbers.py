@@ -77,6 +77,8 @@ def numbers() -> ImportCoverage:
             "Imported state machines are not subject to Step Functions quotas, and their built-in errors have "
             "different `Cause` messages. Like Step Functions, the importer rejects a definition with an unreachable "
             "state.",
+        ],
+        method=[
             "The Step Functions importer is tested against the AWS emulator `moto`, not AWS itself. The tests "
             f"compare {runs} runs of {len(paths) - len(CANNOT_RUN)} public and {len(OWN)} custom state machines. In "
             "these runs, `moto` and Thaiyyal Node call the same mock for all services. `moto` lacks JSONata, so the "

@@ -117,12 +117,17 @@ _COLUMNS: Final = {
 def renewed(text: str) -> str:
     """Return the page with the current columns."""
     lines = []
+    described: set[str] = set()
     for table in TABLES:
         descriptions = _SHARED | _COLUMNS[table.name]
         lines += [f"### {table.name}", "", textwrap.fill(_INTRODUCTIONS[table.name], 120), ""]
         lines += ["| column | type | description |", "| --- | --- | --- |"]
-        lines += [f"| `{name}` | {kind} | {descriptions[name]} |" for name, kind, _ in table.columns]
-        lines.append("")
+        rows = {name: f"| `{name}` | {kind} | {descriptions[name]} |" for name, kind, _ in table.columns}
+        lines += [*(row for row in rows.values() if row not in described), ""]
+        if repeated := [f"`{name}`" for name, row in rows.items() if row in described]:
+            note = f"The table also has these columns, which are described above: {', '.join(repeated)}."
+            lines += [textwrap.fill(note, 120), ""]
+        described.update(rows.values())
     return _REGION.sub(lambda found: found[1] + "\n".join(lines) + found[2], text)
 
 

@@ -30,8 +30,8 @@ report a metric:
 
 Each node also reports `process_…` and `python_…` metrics about its own process.
 
-The number of label values is limited. HTTP routes are labelled by their pattern, not by the actual path. If there are
-more than 100 queues, the smallest are summed under the label value `other`.
+A metric's labels are shown in braces. HTTP routes are labelled by their pattern. If there are more than 100 queues, the
+smallest are summed under the label value `other`.
 
 The series of a [partition](../operations/partitions.md) other than `default` also have the label `partition`.
 Metrics of the node itself, such as those of the API, the disk and gossip, never have it.
@@ -39,18 +39,17 @@ Metrics of the node itself, such as those of the API, the disk and gossip, never
 
 
 def row(metric: Metric) -> str:
-    labels = ", ".join(f"`{label}`" for label in metric.labels)
-    if metric.values:
-        labels += ": " + ", ".join(metric.values)
+    labels = "{" + ",".join(metric.labels) + "}" if metric.labels else ""
+    values = f" Label values: {', '.join(metric.values)}." if metric.values else ""
     name = metric.name + {"counter": "_total", "info": "_info"}.get(metric.kind, "")
-    return f"| `{name}` | {metric.kind} | {metric.scope} | {labels} | {metric.help} |"
+    return f"| `{name}{labels}` | {metric.kind} | {metric.scope} | {metric.help}{values} |"
 
 
 def document() -> str:
     parts = [_HEAD]
     for group in metrics():
-        parts.append(f"\n## {group.title}\n\n| Metric | Type | Reported by | Labels | Description |")
-        parts.append("| --- | --- | --- | --- | --- |")
+        parts.append(f"\n## {group.title}\n\n| Metric | Type | Reported by | Description |")
+        parts.append("| --- | --- | --- | --- |")
         parts += [row(metric) for metric in group.metrics]
     return "\n".join(parts) + "\n"
 

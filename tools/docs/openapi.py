@@ -16,7 +16,7 @@ This page is generated from the OpenAPI document that every node serves at `/v1/
 fields are shown in bold.
 
 See [HTTP API](api.md) for how to authenticate, start executions, wait for results and retry requests safely.
-[Permissions](permissions.md) lists the permission that each route requires.
+[Permissions](permissions.md) lists the roles that have each permission.
 """
 
 Json = dict[str, Any]
@@ -47,6 +47,8 @@ def page(whole: Json) -> str:
 def _operation(title: str, operation: Json) -> Iterator[str]:
     yield f"### `{title}`\n"
     yield f"{operation['summary'].rstrip('.')}.\n"
+    if permission := operation.get("x-permission"):
+        yield f"Permission: `{permission}`.\n"
     if parameters := operation.get("parameters"):
         yield "| Parameter | Location | Type | Description |\n| --- | --- | --- | --- |"
         for each in parameters:

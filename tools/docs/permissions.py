@@ -6,19 +6,17 @@ import re
 from pathlib import Path
 from typing import Final
 
-from node.api.router import Route
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES
-from node.features.api import routes
 
 DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "reference" / "permissions.md"
 _REGION: Final = re.compile(r"(<!-- permissions -->\n).*?(<!-- end of permissions -->)", re.DOTALL)
 
 
-def renewed(text: str, table: list[Route]) -> str:
+def renewed(text: str) -> str:
     """Return the page with its table regenerated."""
     lines = [
-        f"| Permission | {' | '.join(ROLES)} | Allows you to | Routes |",
-        "| --- |" + " --- |" * (len(ROLES) + 2),
+        f"| Permission | {' | '.join(ROLES)} | Allows you to |",
+        "| --- |" + " --- |" * (len(ROLES) + 1),
     ]
     for permission, rule in PERMISSION_REQUIREMENTS.items():
         has = [
@@ -26,11 +24,9 @@ def renewed(text: str, table: list[Route]) -> str:
             for role in ROLES
         ]
         scope = " (**requires the role for all tenants**)" if rule.everywhere else ""
-        where = sorted((route.path, route.method) for route in table if route.permission is permission)
-        shown = ", ".join(f"`{method} {path}`" for path, method in where)
-        lines.append(f"| `{permission}` | {' | '.join(has)} | {rule.meaning}{scope} | {shown} |")
+        lines.append(f"| `{permission}` | {' | '.join(has)} | {rule.meaning}{scope} |")
     return _REGION.sub(lambda found: found[1] + "\n".join(lines) + "\n" + found[2], text)
 
 
 if __name__ == "__main__":
-    DOCUMENT.write_text(renewed(DOCUMENT.read_text(), routes()))
+    DOCUMENT.write_text(renewed(DOCUMENT.read_text()))

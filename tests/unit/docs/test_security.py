@@ -12,7 +12,6 @@ from typing import Final
 
 from node.authorization.policies import parse_policies
 from node.authorization.step_evaluator import StepPolicyEvaluator, StepPrincipal
-from node.features.api import routes
 from tools.docs.permissions import DOCUMENT, renewed
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
@@ -44,7 +43,7 @@ OF_DOCUMENTATION: Final = re.compile(r"(?:2|5|6|7|8|11|13|14|15|16)\.1\.\d+")
 def test_the_table_of_permissions_is_current() -> None:
     text = DOCUMENT.read_text()
     assert "| `executions:read` |" in text
-    assert renewed(text, routes()) == text, "run: python -m tools.docs.permissions"
+    assert renewed(text) == text, "run: python -m tools.docs.permissions"
 
 
 def rows(page: str, columns: int) -> list[list[str]]:
