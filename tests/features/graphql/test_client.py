@@ -196,6 +196,10 @@ class Script:
     requests: list[web.BaseRequest] = field(default_factory=list)
 
     async def answer(self, request: web.BaseRequest) -> web.Response:
+        if (
+            "Expect" in request.headers
+        ):  # The client would otherwise wait for seconds before it sends the body.
+            await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         await request.read()
         self.requests.append(request)
         answer = self.answers.pop(0)
