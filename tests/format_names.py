@@ -1,6 +1,7 @@
 """Maps classes to the names under which `tests/data/formats` records them.
 
-The recorded formats never change. If you rename a recorded class, add it to `tests/data/format_names.json`.
+A sample is recorded under the name of its class. `tests/data/format_names.json` has the exceptions: renamed classes
+of debug bundles, whose list of names never changes, and classes that would share a name within one family.
 """
 
 import json
