@@ -143,7 +143,11 @@ async def test_a_denied_retry_does_not_lose_a_child_with_effects(node: Approvals
     assert [each["workflow_id"] for each in listed].count("payout") == 1
 
 
-async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(tmp_path: Path) -> None:
+async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Release 0.22.0 stored no roles or groups.
+    monkeypatch.setattr("node.coordinator.run.commands.tenants.StorePrincipal.apply", lambda *_: None)
     async with approvals_node(tmp_path) as node:
         await register(node, "payout", PLAIN)
         await register(node, "order", calling("payout"))
