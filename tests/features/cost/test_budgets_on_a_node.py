@@ -88,7 +88,10 @@ def test_the_commands_manage_budgets_and_raising_one_releases_executions(served)
     assert cost(served, "budgets delete shop --period day") == transcribed("shop:day")
     assert [each["id"] for each in ann.do("GET", BUDGETS)["items"]] == ["shop:month"]
     served.request("PUT", f"{BUDGETS}/delete:day", {"amount": "9"})
-    for line in ("budgets delete --json", "budgets delete delete --json"):  # The first only lists.
+    for line in (
+        "budgets list delete --json",
+        "budgets delete delete --json",
+    ):  # The tenant is named like a verb.
         found = json.loads(run_cli("cost", *line.split(), node=served).stdout)
         assert [each["id"] for each in found] == ["delete:day"]
     assert refused(served, "GET", f"{BUDGETS}/delete:day")[0] == 404
