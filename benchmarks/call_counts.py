@@ -42,10 +42,10 @@ BUDGETS: Final = {
 TOLERANCE: Final = 1.04
 """Rounds differ by 1%, because events that arrive in the same event loop iteration are handled as a batch."""
 WARM_UP: Final = 10
-ROUNDS: Final = 20
+ROUNDS: Final = 60
 EXECUTIONS: Final = 5
 """The number of executions per round."""
-BATCH_ROUNDS: Final = 3
+BATCH_ROUNDS: Final = 5
 BATCH: Final = 100
 """The number of executions per round of the ingester, which works in batches."""
 
@@ -74,20 +74,30 @@ async def _cheapest(peer: Peer, probes: Path, workload: Workload) -> dict[str, C
         post("/v1/executions", start_body(workload, wait_s=30)), statuses=(200,), must_hold=workload.holds
     )
     await load.run(*peer.address, in_flight=1, requests=WARM_UP)
-    rounds: dict[str, list[CallsByFile]] = {"node": [], "runner": [], "ingester": []}
+    node, runner, ingester = [], [], []
     for _ in range(ROUNDS):
         before = _child_calls(probes, "runner")
         with Profile() as profile:
             await load.run(*peer.address, in_flight=1, requests=EXECUTIONS)
-        rounds["node"].append(_per_execution(call_probe.calls_by_file([profile]), EXECUTIONS))
-        rounds["runner"].append(_per_execution(_child_calls(probes, "runner") - before, EXECUTIONS))
+        node.append(_per_execution(call_probe.calls_by_file([profile]), EXECUTIONS))
+        runner.append(_per_execution(_child_calls(probes, "runner") - before, EXECUTIONS))
     await _wait_for_ingester(peer)
     for _ in range(BATCH_ROUNDS):
         before = _child_calls(probes, "ingester")
         await load.run(*peer.address, in_flight=10, requests=BATCH)
         await _wait_for_ingester(peer)
-        rounds["ingester"].append(_per_execution(_child_calls(probes, "ingester") - before, BATCH))
-    return {process: min(counts, key=lambda files: sum(files.values())) for process, counts in rounds.items()}
+        ingester.append(_per_execution(_child_calls(probes, "ingester") - before, BATCH))
+    return {
+        "node": min(node, key=_total),
+        "runner": min(runner, key=_total),
+        "ingester": sorted(ingester, key=_total)[
+            BATCH_ROUNDS // 2
+        ],  # The median: a round can miss its batch.
+    }
+
+
+def _total(files: CallsByFile) -> float:
+    return sum(files.values())
 
 
 async def _wait_for_ingester(peer: Peer) -> None:
@@ -123,7 +133,7 @@ def main() -> int:
     status = 0
     for name, processes in measured.items():
         for process, files in processes.items():
-            calls, budget = sum(files.values()), BUDGETS[name][process]
+            calls, budget = _total(files), BUDGETS[name][process]
             print(f"{name} {process}: {calls:.0f} calls for each execution, with a budget of {budget}")
             if not 0 < calls <= budget * TOLERANCE:  # No calls means that the probe did not work.
                 status = 1
