@@ -24,7 +24,7 @@ from node.values.class_keys import hash_subjects, new_seed
 from node.values.classified_format import encode_classes
 from node.values.key_row_format import KeyRow
 from tests.unit.coordinator import plans
-from tests.unit.coordinator.rig import running
+from tests.unit.coordinator.rig import raise_level, running
 
 DAY = 86_400.0
 TENANT = "default"
@@ -120,5 +120,6 @@ def waits(erasure):
 async def erasure_rig(directory, signer=None, log=None, **settings):
     given = {"settings": Settings(**settings), "clock": MovedClock(), "log": log}
     async with running(directory, {"plan": PLAN}, capacity=0, level=LEVEL_0_23, **given) as rig:
+        await raise_level(rig.engine, LEVEL_0_23)  # This also registers the voter n1.
         rig.engine.signer = lambda: signer
         yield ErasureRig(rig.engine)
