@@ -18,7 +18,9 @@ def table() -> str:
     for title, rows in reference().items():
         lines.append(f"| **{title}** | | | |")
         for row in rows:
-            cells = (f"`{row.key}`", row.takes, f"`{row.default}`" if row.default else "", row.about)
+            # A switch keeps its whole description, which warns about turning off a protection.
+            about = row.about if row.default == "false" else row.about.partition(". ")[0].rstrip(".") + "."
+            cells = (f"`{row.key}`", row.takes, f"`{row.default}`" if row.default else "", about)
             lines.append(f"| {' | '.join(cell.replace('|', ', ') for cell in cells)} |")
     return "\n".join(lines) + "\n"
 
