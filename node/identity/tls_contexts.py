@@ -76,12 +76,6 @@ def peer_name(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> PeerName | No
     return None if node_id is None else PeerName(node_id, role_of(uris))
 
 
-def peer_node_id(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> str | None:
-    """Return the node id in the peer's verified certificate, or None."""
-    name = peer_name(ssl_object)
-    return None if name is None else name.node_id
-
-
 def explain_tls_error(error: BaseException, address: str) -> str | None:
     """Explain in one line why TLS with `address` failed and what to do, or return None for other errors.
 

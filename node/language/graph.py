@@ -22,11 +22,6 @@ class GraphInvalid(LoadError):
         super().__init__(text, problems, code="workflow_graph_invalid")
 
 
-def check_graph(definition: Definition) -> None:
-    """Raise `GraphInvalid` if the graph has edges to unknown steps, duplicate IDs or cycles."""
-    execution_order(definition)
-
-
 def execution_order(definition: Definition, references: Iterable[tuple[str, str]] = ()) -> list[int]:
     """Return the positions in `definition.steps` in the order in which the original Go engine runs them.
 

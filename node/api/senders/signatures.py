@@ -66,7 +66,7 @@ def check_scheme(scheme: Any, secrets: Sequence[str] | None) -> None:
 
     If `secrets` is None, only the scheme is checked.
     """
-    if not isinstance(scheme, (str, Mapping)) or not (_description(scheme) or is_released_scheme(scheme)):
+    if not isinstance(scheme, (str, Mapping)) or not (_description(scheme) or _is_basic_scheme(scheme)):
         named = ", ".join([*_SCHEMES, *_DESCRIBED_PRESETS])
         raise ValueError(
             f'must be {named}; or a header that contains the secret: {{"header": "X-Token"}}; or a header that '
@@ -78,8 +78,8 @@ def check_scheme(scheme: Any, secrets: Sequence[str] | None) -> None:
         _key(secret, _secret_encoding(scheme, _description(scheme)))
 
 
-def is_released_scheme(scheme: SignatureScheme | None) -> bool:
-    """Return whether release 0.22.0 accepts the scheme. None, which means an unsigned webhook, is accepted."""
+def _is_basic_scheme(scheme: SignatureScheme | None) -> bool:
+    """Return whether the scheme needs no description. None, which means an unsigned webhook, needs none."""
     if isinstance(scheme, Mapping):
         header = scheme.get("header")
         return len(scheme) == 1 and isinstance(header, str) and HEADER_NAME.fullmatch(header) is not None

@@ -46,19 +46,18 @@ def describe_builtin_types() -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = []
     for group, entries in GROUPS.items():
         for name, entry in entries.items():
-            levels = [
-                language_version
-                for language_version, table in ((1, V1_STEP_TYPES), (2, SHAPES))
-                if name in table
-            ]
+            versions = [each for each, table in ((1, V1_STEP_TYPES), (2, SHAPES)) if name in table]
             runs = V1_STEP_TYPES.get(name) or V2_STEP_TYPES.get(name)
-            newest, oldest = _describe_for_version(name, levels[-1]), _describe_for_version(name, levels[0])
+            newest, oldest = (
+                _describe_for_version(name, versions[-1]),
+                _describe_for_version(name, versions[0]),
+            )
             different = {key: value for key, value in oldest.items() if value != newest[key]}
             found.append(
                 {
                     "name": name,
                     "effect": runs.effect if runs else "write",
-                    "levels": levels,
+                    "levels": versions,
                     "group": group,
                     "rank": len(found),
                     "words": entry.words.split(", "),

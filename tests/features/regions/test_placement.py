@@ -263,8 +263,17 @@ WAITED_FOR = {
     "ten commits": (TEN, 10),
     "two tasks far away": (chain(2, policy=EAST), 2 * 3),
     "the longest of three branches": (
-        make_plan([Seg(), Seg(after=[0]), Seg(after=[0], policy=EAST), Seg(after=[0]), Seg(after=[1, 2, 3])]),
-        1 + 3 + 1,
+        make_plan(
+            [
+                Seg(),
+                Seg(after=[0]),
+                Seg(after=[0], policy=EAST),
+                Seg(after=[0]),
+                Seg(after=[2]),
+                Seg(after=[1, 3, 4]),
+            ]
+        ),
+        1 + 3 + 1 + 1,
     ),
     "a wait": (make_plan([Seg(effect="wait")]), 2),
     "rounds, two abreast": (make_plan([Seg(body=1), Seg(scope=1), Seg(scope=1, after=[1])]), 1 + 3 * 2 + 1),

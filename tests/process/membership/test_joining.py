@@ -44,7 +44,7 @@ from node.identity.join_messages import (
 )
 from node.identity.join_server import JoinRateLimiter, JoinServer
 from node.identity.join_tokens import JoinToken, parse, secret_hash
-from node.identity.tls_contexts import client_context, joining_context, peer_node_id, server_context
+from node.identity.tls_contexts import client_context, joining_context, peer_name, server_context
 from node.peers.mesh import Mesh
 from node.peers.settings import TrafficClass
 from tests.transcripts import transcribed
@@ -225,7 +225,7 @@ async def handshake_identities(
     seen: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        seen.set_result(peer_node_id(writer.get_extra_info("ssl_object")))
+        seen.set_result(peer_name(writer.get_extra_info("ssl_object")).node_id)
         writer.write(b".")
         await reader.read()
         writer.close()
@@ -235,7 +235,7 @@ async def handshake_identities(
     async with listener:
         port = listener.sockets[0].getsockname()[1]
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=client, server_hostname="")
-        found = peer_node_id(writer.get_extra_info("ssl_object"))
+        found = peer_name(writer.get_extra_info("ssl_object")).node_id
         await reader.readexactly(1)
         writer.close()
         await writer.wait_closed()

@@ -10,7 +10,7 @@ import pytest
 from node.identity.authority import CertificateAuthority, make_key_and_csr
 from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, load_identity, store_ca_key
 from node.identity.manager import IdentityManager
-from node.identity.tls_contexts import client_context, peer_node_id
+from node.identity.tls_contexts import client_context, peer_name
 from tests.transcripts import transcribed
 from tests.unit.identity.certificates import handshake
 
@@ -40,10 +40,10 @@ async def test_new_connections_use_the_new_certificate_and_the_new_ca_and_old_on
         replace(manager.identity, ca_cert=authority.ca_cert, also_trusted=(first.ca_cert,)), authority
     )
     await manager.change(lambda _: newer)
-    assert peer_node_id(handshake(manager.client_tls, manager.server_tls)[1]) == "n1"
+    assert peer_name(handshake(manager.client_tls, manager.server_tls)[1]).node_id == "n1"
     # trusts the new CA, but still has its old certificate
     behind = client_context(replace(first, also_trusted=(authority.ca_cert,)))
-    assert peer_node_id(handshake(behind, manager.server_tls)[1]) == "n1", "both are trusted"
+    assert peer_name(handshake(behind, manager.server_tls)[1]).node_id == "n1", "both are trusted"
     with pytest.raises(Exception, match=r"(?i)verify failed"):  # it knows the old CA only
         handshake(old_client, manager.server_tls)
 

@@ -14,7 +14,7 @@ from node.identity.tls_contexts import (
     client_context,
     explain_tls_error,
     joining_context,
-    peer_node_id,
+    peer_name,
     server_context,
 )
 from tests.transcripts import transcribed
@@ -32,8 +32,8 @@ def stranger(tmp_path_factory: pytest.TempPathFactory) -> NodeIdentity:
 def test_two_nodes_of_a_cluster_authenticate_each_other(cluster: Cluster):
     client, server = handshake(client_context(member(cluster, "n2")), server_context(cluster[1]))
     assert client.version() == server.version() == "TLSv1.3"
-    assert peer_node_id(client) == "n1"
-    assert peer_node_id(server) == "n2"
+    assert peer_name(client).node_id == "n1"
+    assert peer_name(server).node_id == "n2"
 
 
 def test_a_client_of_another_cluster_is_refused(cluster: Cluster, stranger: NodeIdentity):
@@ -54,12 +54,12 @@ def test_a_server_of_another_cluster_is_refused(cluster: Cluster, stranger: Node
 
 def test_a_caller_without_a_certificate_is_anonymous(cluster: Cluster):
     client, server = handshake(joining_context(cluster[1].ca_cert), server_context(cluster[1]))
-    assert peer_node_id(client) == "n1"
-    assert peer_node_id(server) is None
+    assert peer_name(client).node_id == "n1"
+    assert peer_name(server) is None
 
 
 def test_without_tls_there_is_no_peer_id():
-    assert peer_node_id(None) is None
+    assert peer_name(None) is None
 
 
 @pytest.mark.parametrize("old_side", ["client", "server"])

@@ -14,7 +14,7 @@ from node.language import codec
 from node.language.analysis.references import ReferenceFinder
 from node.language.definition import Definition
 from node.language.errors import StepFailed
-from node.language.graph import CYCLE_TEXT, GraphInvalid, check_graph, is_satisfied
+from node.language.graph import CYCLE_TEXT, GraphInvalid, execution_order, is_satisfied
 from node.language.loading.loader import load
 from node.language.messages import Task
 from node.language.plan import Plan, compile_plan
@@ -66,12 +66,12 @@ def task(plan: Plan, segment: int, **more: Any) -> Task:
 
 
 def test_a_graph_that_can_run_passes():
-    check_graph(define(chain(node("a"), node("b"))))
+    execution_order(define(chain(node("a"), node("b"))))
 
 
 def test_repeated_ids_are_refused_with_their_places():
     with pytest.raises(GraphInvalid, match="cycles") as refused:
-        check_graph(define({"nodes": [node("a"), node("a")]}))
+        execution_order(define({"nodes": [node("a"), node("a")]}))
     assert refused.value.problems[0].path == "nodes[1].id"
 
 
@@ -81,7 +81,7 @@ def test_steps_on_a_cycle_are_named():
         "edges": [{"source": "a", "target": "b"}, {"source": "b", "target": "a"}],
     }
     with pytest.raises(GraphInvalid) as refused:
-        check_graph(define(payload))
+        execution_order(define(payload))
     assert refused.value.text == CYCLE_TEXT
     assert "'a', 'b'" in refused.value.problems[0].message
 
@@ -95,7 +95,7 @@ def test_an_edge_to_nowhere_is_refused_and_nothing_runs():
 
 def test_an_unknown_edge_source_is_reported_as_a_cycle_along_with_the_real_cause():
     with pytest.raises(GraphInvalid) as refused:
-        check_graph(define({"nodes": [node("a")], "edges": [{"source": "x", "target": "a"}]}))
+        execution_order(define({"nodes": [node("a")], "edges": [{"source": "x", "target": "a"}]}))
     assert refused.value.text == CYCLE_TEXT
     assert refused.value.problems[0].message == transcribed()
 

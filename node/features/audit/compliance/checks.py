@@ -444,8 +444,7 @@ CHECKS: Final = (
         _controls(soc2="CC7.1 CC8.1", iso27001="A.8.9 A.8.32", pci="10.2.1.2", gdpr="32(1)(b)"),
         "setting changes",
         "The cluster does not know who approved such a change. A node's first start is not a change, but "
-        "the records of releases up to 0.22 do not distinguish it from one. Releases up to 0.11 did not "
-        "record settings.",
+        "the records of releases up to 0.22 do not distinguish it from one.",
         of_cluster=True,
     ),
     ComplianceCheck(
@@ -456,7 +455,7 @@ CHECKS: Final = (
         "log",
         _controls(soc2="CC7.5", iso27001="A.5.33", hipaa="164.312(c)(1)", pci="10.2.1.6", gdpr="5(1)(f)"),
         "restores and recoveries",
-        "Releases up to 0.11 did not record it.",
+        "The check does not show what the restore or recovery lost.",
         of_cluster=True,
     ),
     ComplianceCheck(

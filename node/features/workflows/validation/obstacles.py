@@ -227,15 +227,6 @@ class ObstacleChecker:
                 )
 
         self._check_workers(all_workers, check)
-        if older := sorted(worker.id for worker in all_workers if worker.means is None):
-            text = (
-                f"the network access and resources of steps on {self._describe_nodes(older)} are not checked"
-            )
-            self.unchecked.append(
-                ValidationFinding(
-                    "", text, "earlier_release", "Earlier releases do not report this information."
-                )
-            )
 
     def _check_step(
         self, step: Step, workers: Sequence[CandidateWorker], all_workers: Sequence[CandidateWorker]

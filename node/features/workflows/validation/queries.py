@@ -26,8 +26,7 @@ if TYPE_CHECKING:
 class CandidateWorker(Struct, frozen=True, array_like=True):
     """A node that can be given tasks.
 
-    `means` is the index of its capabilities in `ClusterReadiness.means`. It is None for older releases, which report
-    none.
+    `means` is the index of its capabilities in `ClusterReadiness.means`. It is None if the node has reported none.
     """
 
     id: str

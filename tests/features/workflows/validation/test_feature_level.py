@@ -28,7 +28,6 @@ async def test_new_syntax_waits_for_the_feature_level() -> None:
     assert [(found.path, found.advice) for found in said.obstacles] == [
         ("nodes[0].data.shared", "Upgrade node old.")
     ]
-    assert [found.code for found in said.unchecked] == ["earlier_release"]
     async with v2(level=20) as it:
         for attempt in (it.start(NEW_SYNTAX), it.register("new", NEW_SYNTAX)):
             with pytest.raises((Conflict, Unavailable), check=transcribed("shared", "21")):

@@ -13,7 +13,6 @@ from node.api.senders.signatures import (
     SignatureInvalid,
     SignatureScheme,
     check_scheme,
-    is_released_scheme,
     signature_chars_max,
     verify_signature,
 )
@@ -275,9 +274,3 @@ def test_invalid_webhook_signature_settings_are_rejected_on_save(
 ) -> None:
     with pytest.raises(ValueError, check=told):
         check_scheme(scheme, secrets)
-
-
-def test_only_four_presets_and_a_secret_in_a_header_are_in_release_0_22() -> None:
-    assert all(is_released_scheme(scheme) for scheme in (None, *(request.scheme for request in ALL)))
-    newer: list[SignatureScheme] = ["shopify", "bitbucket", "twilio", {"header": "X-Sig", "hmac": "sha256"}]
-    assert not any(is_released_scheme(scheme) for scheme in newer)
