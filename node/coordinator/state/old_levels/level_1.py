@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.schema.feature_levels import LEVEL_0_22
+from node.schema.feature_levels import LEVEL_0_1
 
 if TYPE_CHECKING:
     from node.coordinator.state.state import State
@@ -22,4 +22,4 @@ if TYPE_CHECKING:
 
 def applies(state: State) -> bool:
     """Return whether the command that is being applied was logged at level 1."""
-    return state.level < LEVEL_0_22
+    return state.level == LEVEL_0_1
