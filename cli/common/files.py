@@ -183,7 +183,7 @@ def read_text(path: str) -> str:
 
 
 def text_of(path: str, content: bytes) -> str:
-    """Decode content that was read from `path`. End the command if it is not Unicode text."""
+    """Decode content that was read from `path`. End the command if it is not UTF-8 text."""
     try:
         return decode_text(content)
     except SourceInvalid as error:

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import io
 import os
-from contextlib import suppress
 from pathlib import Path
 
 from dulwich.ignore import IgnoreFilter, IgnoreFilterManager, read_ignore_patterns
 
+from cli.common.files import InvalidDocumentFile
 from node.language.loading.source import SourceInvalid, decode_text
 
 
 def read_ignore_file(path: Path) -> IgnoreFilter:
-    """Return the rules of a file, which may be missing, or have the encoding and line endings of Windows."""
+    """Return the rules of a file, which may be missing, or have a byte-order mark and Windows line endings."""
     content = path.read_bytes() if os.path.isfile(path) else b""
-    with suppress(SourceInvalid):  # Git compares bytes, so a comment may have any encoding.
+    try:
         content = decode_text(content).encode()
+    except SourceInvalid as error:
+        # Git compares bytes, so a comment may be in any 8-bit encoding. In UTF-16, no pattern would match.
+        if b"\0" in content:
+            raise InvalidDocumentFile(str(path), error.message, None) from None
     return IgnoreFilter(read_ignore_patterns(io.BytesIO(content)))
 
 

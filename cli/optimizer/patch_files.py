@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 import shlex
@@ -19,7 +20,7 @@ from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes, te
 from cli.ui.output import abbreviate_list, note, one_line, strip_control_chars
 from cli.workflows.definition_files import check_workflow, form_of
 from cli.workflows.folder_files import file_names, id_of
-from node.language.loading.source import SourceInvalid, WorkflowSource, encoding_of, read_source
+from node.language.loading.source import SourceInvalid, WorkflowSource, read_source
 from node.language.versions.difference import Tree, diff_definitions, is_graph, summarize_changes
 from node.language.versions.layout import as_json, format_json_like, parse_tree
 from node.language.versions.three_way_merge import merge_definitions
@@ -54,7 +55,7 @@ def patch_for(workflow_id: str, before: Tree, after: Tree, file: str | None) -> 
         return SuggestionPatch(b"".join(_unified_diff(inner, old, new)), None, folder)
     content = read_bytes(str(path), file_bytes_max)
     source = _source_of(str(path), content)
-    changed = _encode_like(str(path), _changed_text(str(path), source, before, after), content)
+    changed = _with_line_endings_of(content, _changed_text(str(path), source, before, after))
     folder, inner = _patch_location(path)
     return SuggestionPatch(b"".join(_unified_diff(inner, content, changed)), path, folder)
 
@@ -135,10 +136,10 @@ def _changed_text(name: str, source: WorkflowSource, before: Tree, after: Tree) 
     return edited or as_yaml(tree, source.text)
 
 
-def _encode_like(name: str, text: str, original: bytes) -> bytes:
-    """Encode the text like `original`. Unchanged lines keep their line endings."""
-    encoding, bom_length = encoding_of(original)
-    old = original[bom_length:].decode(encoding)
+def _with_line_endings_of(original: bytes, text: str) -> bytes:
+    """Encode the text so that unchanged lines keep their bytes, and so stay out of the patch."""
+    mark = codecs.BOM_UTF8 if original.startswith(codecs.BOM_UTF8) else b""
+    old = original.decode("utf-8-sig")
     old_lines, new_lines = (re.findall(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+", each) for each in (old, text))
     end = max(("\n", "\r\n", "\r"), key=re.findall(r"\r\n|\r|\n", old).count)
     lines: list[str] = []
@@ -150,12 +151,7 @@ def _encode_like(name: str, text: str, original: bytes) -> bytes:
             if kind == "equal"
             else [each.replace("\n", end) for each in new_lines[begin:finish]]
         )
-    try:
-        return original[:bom_length] + "".join(lines).encode(encoding)
-    except UnicodeEncodeError:
-        raise InvalidDocumentFile(
-            name, "its encoding cannot represent the change; save it as UTF-8", None
-        ) from None
+    return mark + "".join(lines).encode(errors="backslashreplace")  # A lone surrogate stays an escape.
 
 
 def _opcodes(

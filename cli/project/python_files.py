@@ -82,7 +82,7 @@ class SourceFiles:
 
 
 def read_file(path: Path) -> bytes:
-    """Read a file. Python source becomes UTF-8 with LF endings, so that saving it on Windows is not a change."""
+    """Read a file. Python source gets LF endings and no byte-order mark, so that saving it on Windows is no change."""
     try:
         content = read_bytes(str(path), value_bytes_max)
     except exits.Stop as error:
@@ -91,7 +91,10 @@ def read_file(path: Path) -> bytes:
         return content
     try:
         return decode_text(content).encode()
-    except SourceInvalid:  # The file may declare another encoding. Otherwise, importing it fails.
+    except SourceInvalid as error:
+        if b"\0" in content:  # Python cannot import UTF-16.
+            raise StepsInvalid(f"{path}: {error.message}") from None
+        # The file may declare another encoding. Otherwise, importing it fails.
         return content.replace(b"\r\n", b"\n")
 
 

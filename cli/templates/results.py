@@ -9,7 +9,7 @@ from typing import Any
 from cli.common.files import file_bytes_max, read_bytes, text_of
 from cli.common.options import missing_inputs
 from cli.ui.output import note, one_line
-from cli.workflows.definition_files import form_of, payload_tree, write_preserving_encoding
+from cli.workflows.definition_files import form_of, payload_tree, write_preserving_line_endings
 from node.language.loading.source import SourceInvalid, read_source
 from node.language.versions.layout import as_json, format_json_like, parse_tree
 from thaiyyal.api.templates.calls import JsonObject
@@ -41,7 +41,7 @@ def write_workflow(path: Path, workflow: Any) -> None:
             text = format_json_like(tree, before)
         except ValueError:  # the file is new, or was not JSON
             text = as_json(tree, "  ") + "\n"
-    write_preserving_encoding(path, text, model)
+    write_preserving_line_endings(path, text, model)
 
 
 def schedule_line(workflow_id: str, schedule: JsonObject) -> str:

@@ -17,7 +17,7 @@ from cli.common import exits
 from cli.common.files import file_bytes_max, file_value
 from cli.triggers.ics_events import PROPERTIES, ClosedPeriod, IcsEvent, InvalidIcsEvent, read_event, wall_time
 from cli.ui.output import abbreviate_list
-from node.language.loading.source import NUL_REASON
+from node.language.loading.source import HAS_ZERO_BYTES, SAVE_AS_UTF8
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.time_zones import zone_of
 
@@ -214,9 +214,9 @@ def _read_text(path: str) -> str:
     try:
         text = _FOLD.sub(b"", content).decode("utf-8-sig")  # A fold may split a multibyte character.
     except UnicodeDecodeError as error:
-        _refuse(path, f"is not UTF-8 text (byte 0x{error.object[error.start]:02x}): save the file as UTF-8")
+        _refuse(path, f"is not UTF-8 text (byte 0x{error.object[error.start]:02x}): {SAVE_AS_UTF8}")
     if "\0" in text:
-        _refuse(path, f"cannot be read, because {NUL_REASON}: save the file as UTF-8")
+        _refuse(path, f"cannot be read, because {HAS_ZERO_BYTES}")
     return re.sub(r"\r{0,2}\n|\r", "\n", text)
 
 

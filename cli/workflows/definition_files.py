@@ -1,7 +1,8 @@
-"""Checks and normalizes workflow files for comparison, and rewrites them in their original encoding."""
+"""Checks and normalizes workflow files for comparison, and rewrites them with their original line endings."""
 
 from __future__ import annotations
 
+import codecs
 import os
 import shutil
 from contextlib import suppress
@@ -10,7 +11,7 @@ from typing import Any, Final
 
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile
-from node.language.loading.source import SourceFormat, WorkflowSource, encoding_of
+from node.language.loading.source import SourceFormat, WorkflowSource
 from node.language.packages.pins import custom_step_types_in
 from node.language.v2.steps.code import FUNCTION_PREFIX
 from node.language.versions.difference import Tree
@@ -70,15 +71,14 @@ def payload_tree(payload: Any) -> Tree:
     return dict(parse_tree(to_json(payload)) or {})
 
 
-def write_preserving_encoding(path: Path, text: str, model: bytes) -> None:
-    """Write a file atomically, with the encoding, byte-order mark and line endings of `model`."""
-    encoding, mark_length = encoding_of(model)
-    old = model.decode(encoding, "replace")
-    end = "\r\n" if 2 * old.count("\r\n") > old.count("\n") else "\n"
+def write_preserving_line_endings(path: Path, text: str, model: bytes) -> None:
+    """Write a UTF-8 file atomically, with the line endings and any byte-order mark of `model`."""
+    mark = codecs.BOM_UTF8 if model.startswith(codecs.BOM_UTF8) else b""
+    end = "\r\n" if 2 * model.count(b"\r\n") > model.count(b"\n") else "\n"
     target = path.resolve()
     temporary = target.with_name(f".thaiyyal-{os.getpid()}.tmp")
     try:
-        temporary.write_bytes(model[:mark_length] + text.replace("\n", end).encode(encoding))
+        temporary.write_bytes(mark + text.replace("\n", end).encode())
         if target.exists():
             shutil.copymode(target, temporary)
         temporary.replace(target)

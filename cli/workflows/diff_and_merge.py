@@ -30,10 +30,16 @@ from cli.workflows.definition_files import (
     form_of,
     normalized_tree,
     payload_tree,
-    write_preserving_encoding,
+    write_preserving_line_endings,
 )
 from cli.workflows.release_output import compatibility_lines
-from node.language.loading.source import SourceInvalid, WorkflowSource, decode_text, read_source
+from node.language.loading.source import (
+    HAS_ZERO_BYTES,
+    SourceInvalid,
+    WorkflowSource,
+    decode_text,
+    read_source,
+)
 from node.language.versions.calls import input_changes
 from node.language.versions.difference import (
     ABSENT,
@@ -288,6 +294,9 @@ def _git_driver_diff(arguments: tuple[str, ...]) -> Iterator[str]:
     except exits.Stop as error:
         yield f"{new_name} was not compared ({error.message}); see: git diff --no-ext-diff"
         return
+    if b"\0" in old or b"\0" in new:
+        yield f"{new_name} was not compared ({HAS_ZERO_BYTES})"
+        return
     try:
         sources = _source_of(old, old_name), _source_of(new, new_name)
     except InvalidDocumentFile:
@@ -351,7 +360,7 @@ def merge_command(base: str, ours: str, theirs: str, name: str | None, as_json: 
     except InvalidDocumentFile as error:
         conflicts = _merge_lines(base, ours, theirs, why=error.message)
     else:
-        write_preserving_encoding(Path(ours), text, contents[1])
+        write_preserving_line_endings(Path(ours), text, contents[1])
         if conflicts and not as_json:
             print_lines(_conflict_lines(name, conflicts), err=True)
     if as_json:

@@ -30,7 +30,7 @@ from cli.workflows.definition_files import (
     form_of,
     normalized_tree,
     payload_tree,
-    write_preserving_encoding,
+    write_preserving_line_endings,
 )
 from cli.workflows.diff_and_merge import (
     change_lines,
@@ -120,7 +120,9 @@ def export_command(
         if text is None:
             continue
         path = paths[id]
-        write_preserving_encoding(path, text, read_bytes(str(path), file_bytes_max) if path in taken else b"")
+        write_preserving_line_endings(
+            path, text, read_bytes(str(path), file_bytes_max) if path in taken else b""
+        )
         if not as_json:
             click.echo(one_line(str(path)))
         if found[id].signers or os.path.exists(f"{path}.sig"):

@@ -296,9 +296,10 @@ def test_passwords_in_the_file_are_not_imported() -> None:
     assert {"DB_PASSWORD", "API_TOKEN", "far"} <= {each.name for each in made.to_make}
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_saved_on_windows_gives_the_same(encoding: str) -> None:
-    assert import_source((HEAD + FLOW).replace("\n", "\r\n").encode(encoding), "nightly.py") == imported(FLOW)
+def test_a_file_saved_on_windows_gives_the_same() -> None:
+    assert import_source((HEAD + FLOW).replace("\n", "\r\n").encode("utf-8-sig"), "nightly.py") == imported(
+        FLOW
+    )
 
 
 @pytest.mark.parametrize(

@@ -87,7 +87,7 @@ def test_the_source_and_symlink_targets_are_never_overwritten(tmp_path):
 
 def test_a_node_imports_without_storing_anything(served):
     with SyncClient(served.address) as client:
-        found = client.import_workflow(PART.replace("Night", "Other").encode("utf-16"), name="flow.yaml")
+        found = client.import_workflow(PART.replace("Night", "Other").encode("utf-8-sig"), name="flow.yaml")
         assert (found["engine"], found["whole"], list(found["workflows"])) == (
             "serverless",
             False,

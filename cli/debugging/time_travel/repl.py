@@ -40,7 +40,7 @@ from cli.debugging.time_travel.stepper import DebugReply, Stepper
 from cli.executions.forks import ForkArguments, fork, fork_options
 from cli.ui.hints import with_node
 from cli.ui.output import note, print_json_line
-from node.language.loading.source import encoding_of
+from node.language.loading.source import SAVE_AS_UTF8
 from thaiyyal.client import ApiError, ApprovalRequired, ClientError, Unreachable
 
 _line_chars_max: Final = 1 << 20  # per script line; a node accepts far shorter expressions
@@ -60,21 +60,17 @@ def echo_lines(lines: Iterable[str]) -> None:
 def script_lines(stream: io.BufferedReader) -> Iterator[str]:
     """Yield a script's lines as they arrive, skipping blank lines and comments.
 
-    The script is UTF-8, unless it has a byte-order mark. Raises `DebugCommandError`.
+    The script must be UTF-8. Raises `DebugCommandError`.
     """
-    encoding, mark_length = encoding_of(stream.peek(4))
-    stream.read(mark_length)
-    text = io.TextIOWrapper(stream, encoding, errors="replace")
+    text = io.TextIOWrapper(stream, "utf-8-sig", errors="replace")
     try:
         for number, line in enumerate(iter(lambda: text.readline(_line_chars_max + 1), ""), 1):
             if len(line) > _line_chars_max:
                 raise DebugCommandError(f"line {number} has more than {_line_chars_max} characters")
             if not (line := line.strip().removeprefix("\ufeff")) or line.startswith("#"):
                 continue
-            if "\ufffd" in line:
-                raise DebugCommandError(
-                    f"line {number} is not {encoding.upper()} text: save the script as UTF-8"
-                )
+            if "\ufffd" in line or "\0" in line:
+                raise DebugCommandError(f"line {number} is not UTF-8 text: {SAVE_AS_UTF8}")
             yield line
     finally:
         text.detach()

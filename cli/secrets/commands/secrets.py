@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 
 import click
@@ -13,7 +14,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.wait_notices import waiting_for
-from node.language.loading.source import encoding_of
+from node.language.loading.source import SAVE_AS_UTF8
 
 SECTION = "Build"
 ORDER = 50
@@ -48,14 +49,19 @@ def _read_value() -> str:
         return value
     with waiting_for("the value on standard input"):
         data = sys.stdin.buffer.read()
-    encoding, mark_length = encoding_of(data)  # `decode_text` would change the line endings.
     try:
-        value = data[mark_length:].decode(encoding)
+        value = data.decode("utf-8-sig")  # `decode_text` would change the line endings.
     except UnicodeDecodeError:
-        raise exits.Stop(
-            "the secret is not valid UTF-8; encode binary data as base64 (`base64 FILE | …`)", exits.REFUSED
-        ) from None
+        raise _not_text("is not valid UTF-8") from None
+    # UTF-16 without a byte-order mark can be valid UTF-8, with a control character for most letters.
+    if re.search(r"[\x00-\x08\x0e-\x1f]", value):
+        raise _not_text("contains control characters")
     return value.removesuffix("\n").removesuffix("\r")
+
+
+def _not_text(cause: str) -> exits.Stop:
+    text = f"the secret {cause}: {SAVE_AS_UTF8}; encode binary data as base64 (`base64 FILE | …`)"
+    return exits.Stop(text, exits.REFUSED)
 
 
 @command.command("link")

@@ -107,7 +107,9 @@ def decode_secret(data: bytes, what: str) -> str:
     except UnicodeDecodeError:
         text = None
     if text is None or "\0" in text:  # for example UTF-16 without a byte order mark
-        raise SecretUnusable(f"{what} is not UTF-8 text; store binary data as base64")
+        raise SecretUnusable(
+            f"{what} is not UTF-8 text; save it as UTF-8, not as UTF-16, and store binary data as base64"
+        )
     return text.removesuffix("\n").removesuffix("\r")
 
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from node.errors import Conflict, NotFound
 from node.features.templates.background import TemplateService
 from node.features.templates.format.packed import CatalogueEntry
-from node.features.templates.format.template import Template, TemplateInvalid, read_template
+from node.features.templates.format.template import Template, TemplateInvalid, read_stored_template
 from node.features.templates.queries import CatalogueListing, ListCatalogues
 from node.features.templates.render import Signer, signer_of
 from node.features.templates.state import BUILT_IN
@@ -55,7 +55,7 @@ class GalleryTemplate:
     def template(self) -> Template:
         """Parse the template. It may be large, so call this in a thread or subprocess. Raises `NotFound`."""
         try:
-            return read_template(self.entry.name, self.files)
+            return read_stored_template(self.entry.name, self.files)
         except TemplateInvalid as error:  # a different release accepted it
             raise NotFound(f"this version cannot read {self.catalogue}/{self.entry.name}: {error}") from None
 

@@ -1,4 +1,4 @@
-"""Reads workflow files, in JSON or YAML and in any Unicode encoding, and converts them to JSON.
+"""Reads workflow files, in JSON or YAML, and converts them to JSON.
 
 `decode_text` decodes the bytes of any user-supplied file. `read_source` parses the text of a workflow or an inputs
 object.
@@ -6,7 +6,6 @@ object.
 
 from __future__ import annotations
 
-import codecs
 import json
 import re
 from dataclasses import dataclass
@@ -24,16 +23,9 @@ if TYPE_CHECKING:
 
 SourceFormat = Literal["json", "yaml"]
 
-# UTF-32 comes before UTF-16, because its byte-order mark starts with that of UTF-16.
-NUL_CHECK_CHARS: Final = 1024
-NUL_REASON: Final = "it has zero bytes, so it is not text, or is UTF-16 without a byte-order mark"
-_BYTE_ORDER_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
+SAVE_AS_UTF8: Final = "save the file as UTF-8, not as UTF-16 or Windows-1252"
+HAS_ZERO_BYTES: Final = "it has zero bytes, so it is UTF-16 or binary data: save the file as UTF-8"
+_NUL_CHECK_CHARS: Final = 1024
 
 
 class SourceInvalid(ValueError):
@@ -67,30 +59,17 @@ class WorkflowSource:
         return found
 
 
-def encoding_of(content: bytes) -> tuple[str, int]:
-    """Return the encoding that a byte-order mark declares, or else UTF-8, with the length of that mark."""
-    for mark, name in _BYTE_ORDER_MARKS:
-        if content.startswith(mark):
-            return name, len(mark)
-    return "utf-8", 0
-
-
 def decode_text(content: bytes) -> str:
-    """Decode UTF-8, UTF-16 or UTF-32 text, and normalize its line endings to LF.
-
-    UTF-16 and UTF-32 need a byte-order mark. Raises `SourceInvalid`.
-    """
-    encoding, mark_length = encoding_of(content)
-    content = content[mark_length:]
+    """Decode UTF-8 text, and normalize its line endings to LF. Raises `SourceInvalid`."""
     try:
-        text = content.decode(encoding)
+        text = content.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
+        line = error.object.count(b"\n", 0, error.start) + 1
         raise SourceInvalid(
-            f"line {line} is not {encoding.upper()} text (byte 0x{content[error.start]:02x}): save the file as UTF-8"
+            f"line {line} is not UTF-8 text (byte 0x{error.object[error.start]:02x}): {SAVE_AS_UTF8}"
         ) from None
-    if "\0" in text[:NUL_CHECK_CHARS]:
-        raise SourceInvalid(f"{NUL_REASON}: save the file as UTF-8")
+    if "\0" in text[:_NUL_CHECK_CHARS]:  # ASCII text in UTF-16 without a byte-order mark is valid UTF-8.
+        raise SourceInvalid(HAS_ZERO_BYTES)
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 

@@ -128,7 +128,7 @@ FILES = {
 }
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("name", FILES)
 def test_the_editor_opens_every_file_that_validate_accepts(page: Page, name: str, encoding: str) -> None:
     page.goto("/#/editor")

@@ -40,7 +40,7 @@ def test_the_report_stays_with_the_draft_and_follows_the_edits(
     editor: Page, browser: playwright.Browser, studio: Scene, author: str
 ) -> None:
     page, report = editor, editor.get_by_role("region", name="Import report")
-    open_file(page, "nightly.json", json.dumps(NIGHTLY).encode("utf-16"))
+    open_file(page, "nightly.json", json.dumps(NIGHTLY).encode("utf-8-sig"))
     expect(page.get_by_text("Draft synced")).to_be_visible()
     page.reload()
     expect(report.get_by_role("status")).to_contain_text("1 not carried over")
@@ -93,6 +93,7 @@ def test_a_file_that_is_no_workflow_gets_an_error_about_the_file(editor: Page) -
             (b'{"nodes": [', "it is not valid JSON"),
             (b"null", "not a workflow"),
             (b"[]", "not a workflow"),
+            (YAML.format("wide").encode("utf-16"), "UTF-16"),
             (b"[1, null]", "not a workflow"),
             (b"# only a comment", "not a workflow"),
         ]
@@ -100,6 +101,5 @@ def test_a_file_that_is_no_workflow_gets_an_error_about_the_file(editor: Page) -
         open_file(page, f"{number}.json", content)
         expect(page.get_by_text(f"Could not open {number}.json")).to_contain_text(reason)
     expect(page.get_by_text("No steps yet")).to_be_visible()
-    for step, encoding in (("bom", "utf-8-sig"), ("wide", "utf-16")):
-        open_file(page, "windows.yaml", YAML.format(step).encode(encoding))
-        expect(step_on(page, step)).to_be_visible()
+    open_file(page, "windows.yaml", YAML.format("bom").encode("utf-8-sig"))
+    expect(step_on(page, "bom")).to_be_visible()

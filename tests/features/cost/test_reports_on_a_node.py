@@ -172,7 +172,7 @@ def test_a_corrected_price_applies_retroactively_and_shown_prices_can_be_set_aga
         'currency = "usd"\n[[nodes]]\nper_hour = 1\nlabels = { preemptible = true, "ü b" = "\\u001b\\"😀" }\n'
         'valid_from = "2026-12-01"\n[[meters]]\nname = "llm_tokens"\nprice = 0.10\nper = 1e3\nvalid_from = 2020-01-01'
     )
-    (file := tmp_path / "p.toml").write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
+    (file := tmp_path / "p.toml").write_bytes(text.replace("\n", "\r\n").encode("utf-8-sig"))
     try:
         before = served.request("GET", "/v1/cost/prices")
         assert "past usage" in run_cli("cost", "prices", "set", str(file), node=served).stderr

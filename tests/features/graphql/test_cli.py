@@ -71,7 +71,7 @@ def command(
 
 def test_a_document_is_a_text_a_file_or_standard_input(command: Command) -> None:
     for document in (TEXT, "one.graphql", "-"):
-        ran = command("graphql", document, "-i", "id=4711", stdin=TEXT.encode("utf-16"))
+        ran = command("graphql", document, "-i", "id=4711", stdin=TEXT.encode("utf-8-sig"))
         assert (ran.status, ran.data, ran.err) == (0, {"workflow": {"id": "4711"}}, "")
 
 
@@ -172,7 +172,7 @@ def test_a_subscription_prints_at_once_and_ends_quietly_by_ctrl_c(
 def test_a_documents_only_token_runs_a_stored_file_in_any_encoding(
     command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    Path("windows.graphql").write_bytes(f"{TEXT}\n".replace("\n", "\r\n").encode("utf-16"))
+    Path("windows.graphql").write_bytes(f"{TEXT}\n".replace("\n", "\r\n").encode("utf-8-sig"))
     put = command("access", "documents", "set", "one.graphql", "windows.graphql")
     assert (put.status, put.out) == (0, f"{ID}  one.graphql\n{ID}  windows.graphql\n")
     assert put.err == transcribed("windows.graphql", "sha256sum")
@@ -217,11 +217,10 @@ def test_no_file_is_stored_if_one_is_invalid(command: Command) -> None:
     [
         TEXT.encode("utf-8-sig"),
         f"\ufeff{TEXT}".encode("utf-8-sig"),
-        TEXT.encode("utf-16"),
         TEXT.replace("\n", "\r").encode(),
         f"{TEXT}\n \t\n\x1a".encode(),
     ],
-    ids=["mark", "two marks", "UTF-16", "CR", "blank lines"],
+    ids=["mark", "two marks", "CR", "blank lines"],
 )
 def test_encoding_and_editor_artifacts_do_not_change_a_document_id(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "a.graphql").write_bytes(content)

@@ -64,11 +64,11 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ("order.yaml", YAML, "utf-8"),
         ("order.yml", YAML.replace("\n", "\r\n"), "utf-8-sig"),
         ("order.yaml", YAML.replace("\n", "\r\n", 5).rstrip(), "utf-8"),
-        ("order.json", JSON, "utf-16"),
+        ("order.json", JSON, "utf-8-sig"),
         ("order.json", JSON.replace("    ", "\t") + "\n", "utf-8"),
         ('my "größe".json', json.dumps(BEFORE), "utf-8"),
     ],
-    ids=["yaml", "of Windows", "mixed ends", "UTF-16", "tabs", "one line and an odd name"],
+    ids=["yaml", "of Windows", "mixed ends", "byte-order mark", "tabs", "one line and an odd name"],
 )
 def test_only_the_number_changes_however_the_file_was_saved(name: str, text: str, encoding: str) -> None:
     Path(name).write_bytes(text.encode(encoding))

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.common.files import InvalidDocumentFile
 from cli.project import data_files
 from cli.project.files import read_project
 from cli.project.layout import Project
@@ -133,11 +134,19 @@ def test_a_file_that_is_read_from_the_current_directory_is_reported() -> None:
 
 
 @pytest.mark.parametrize("name", [".gitignore", ".thaiyyalignore"])
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_an_ignore_file_from_windows_applies(name: str, encoding: str) -> None:
+def test_an_ignore_file_from_windows_applies(name: str) -> None:
     touch("data/a.db", "data/b.csv", "data/ok.txt")
-    Path(name).write_text("*.db\r\nb.csv\r\n", encoding)
+    Path(name).write_text("*.db\r\nb.csv\r\n", "utf-8-sig")
     assert script('load(HERE / "data")').data_files == ["data/ok.txt"]
+
+
+@pytest.mark.parametrize("name", [".gitignore", ".thaiyyalignore"])
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le"])
+def test_an_ignore_file_in_utf_16_is_refused_instead_of_matching_nothing(name: str, encoding: str) -> None:
+    touch("data/a.db")
+    Path(name).write_text("*.db\r\n", encoding)
+    with pytest.raises(InvalidDocumentFile, match=f"{name}.*UTF-16"):
+        script('load(HERE / "data")')
 
 
 def test_credentials_are_not_deployed_in_data_files() -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.project.python_files import StepsInvalid
+from cli.project.python_files import StepsInvalid, declares_workflows
 from cli.project.scripts import script_packages
 from cli.project.steps_package import CodePackage, describe
 from tests.features.project.test_apply import write
@@ -63,12 +63,19 @@ def test_a_folder_gives_its_workflow_files_and_those_that_they_import() -> None:
     assert [each.package for each in script_packages([Path("f"), Path("f/a.py")])] == ["code-a", "code-sub-b"]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_line_endings_and_byte_order_marks_are_not_changes(encoding: str) -> None:
     write({"shop.py": INLINE + FLOW})
     before = package()
     Path("shop.py").write_text(INLINE + FLOW, encoding, newline="\r\n")
     assert (package().digest, package().dependencies.requirements) == (before.digest, ("inline>=1",))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le"])
+def test_a_file_in_utf_16_is_refused_instead_of_skipped(encoding: str) -> None:
+    Path("shop.py").write_text(FLOW, encoding)
+    with pytest.raises(StepsInvalid, match=r"shop\.py.*UTF-16"):
+        declares_workflows(Path("shop.py"))
 
 
 def test_dependencies_come_from_the_first_place_that_declares_them_and_change_the_version() -> None:

@@ -114,9 +114,12 @@ def test_a_malformed_field_does_not_crash_the_runner(served, folder, request, va
 
 def test_a_secret_is_set_from_a_file_as_windows_saves_it(served):
     words = ["secrets", "set", "saved", "--node", served.address]
-    for encoding in ("utf-8-sig", "utf-16"):
-        assert CliRunner().invoke(commands, words, f"pä {encoding}\r\n".encode(encoding)).exit_code == 0
-        assert read(served, "{{ secrets.saved }}") == f"pä {encoding}"
+    assert CliRunner().invoke(commands, words, "pä\tssword\r\n".encode("utf-8-sig")).exit_code == 0
+    for encoding in ("utf-16", "utf-16-le", "utf-16-be", "utf-32"):
+        for value in ("password\r\n", "pässword", "пароль"):  # The last has no zero byte in UTF-16.
+            refused = CliRunner().invoke(commands, words, value.encode(encoding))
+            assert (refused.exit_code != 0, "UTF-16" in refused.stderr) == (True, True)
+    assert read(served, "{{ secrets.saved }}") == "pä\tssword"
 
 
 def test_the_commands_print_what_they_changed_as_json(served):

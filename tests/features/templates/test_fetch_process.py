@@ -121,7 +121,7 @@ def test_only_the_pinned_key_counts_and_only_in_the_namespace_of_catalogues(rig:
     assert why == transcribed("<stranger>", "<own>")
     rig.keeper.write({SIGNATURE: own.sign(content, namespace="thaiyyal-workflow").encode()})
     assert rig.why("http") == transcribed()
-    rig.keeper.write({SIGNATURE: (foreign + own.sign(content, namespace=NAMESPACE)).encode("utf-16")})
+    rig.keeper.write({SIGNATURE: (foreign + own.sign(content, namespace=NAMESPACE)).encode("utf-8-sig")})
     assert isinstance(rig.fetch("http"), CatalogueFetched)
     (rig.keeper.folder / SIGNATURE).unlink()
     assert rig.why("http") == transcribed()

@@ -85,7 +85,7 @@ async def test_put_accepts_the_output_of_show(schedules: Command, tmp_path: Path
 
 async def test_a_file_may_be_yaml_as_editors_save_it(schedules: Command, tmp_path: Path) -> None:
     path = tmp_path / "nightly.yaml"
-    path.write_text('# each night\nworkflow: report\nwhen: {cron: "0 2 * * *"}\n', encoding="utf-16")
+    path.write_text('# each night\nworkflow: report\nwhen: {cron: "0 2 * * *"}\n', encoding="utf-8-sig")
     status, out, err = await schedules("set", "nightly", str(path))
     assert (status, out.splitlines()[0]) == (0, "Tue 2027-01-05 02:00")
     assert err == transcribed("UTC")

@@ -403,7 +403,7 @@ def test_bundles_need_no_node_and_a_change_applies_wherever_its_workflow_runs(pl
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{nobody.getsockname()[1]}"
-        changed = place.file("part.yaml", yaml.encode("utf-16"))
+        changed = place.file("part.yaml", yaml.encode("utf-8-sig"))
         done = run_cli(
             "debug", "replay", *files, "--with", changed, "--json", "--node", address, "--jobs", "1"
         )

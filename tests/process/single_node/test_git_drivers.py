@@ -80,7 +80,7 @@ def test_git_diff_shows_steps_for_renamed_workflows_and_lines_for_other_files() 
     assert "+hello" in said
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 async def test_a_merge_keeps_encoding_and_line_ends(command: Command, encoding: str) -> None:
     ours = ORDER.replace("rice", "ข้าว").replace("\n", "\r\n").replace("  ", "\t")
     Path("base").write_text(ORDER)

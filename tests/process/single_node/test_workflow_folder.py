@@ -82,7 +82,7 @@ def states(run: Run, options: str = "") -> dict[str, str]:
 def test_plan_is_empty_after_apply_and_shows_a_later_manual_change(run: Run, client: SyncClient) -> None:
     write(order=flow(1), package={"name": "no workflow"})
     yaml = "language: 1\r\nnodes:\r\n- {type: number, id: a, data: {value: 1.50}}\r\n_f: {name: x, $bytes: AA==}\r\n"
-    Path("w/refund.YML").write_bytes(yaml.encode("utf-16"))
+    Path("w/refund.YML").write_bytes(yaml.encode("utf-8-sig"))
     assert run("plan w --check", 1) == transcribed("order", "refund")
     assert run("apply w --reason c0ffee") == transcribed("order@1")
     assert client.releases.labels("order").moves[0].reason == "c0ffee"

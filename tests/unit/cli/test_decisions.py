@@ -445,7 +445,7 @@ async def test_the_approver_of_a_role_sees_its_duration_and_scope(asked_by: Comm
     )
 
 
-@pytest.mark.parametrize(("encoding", "end"), [("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-8", "\r")])
+@pytest.mark.parametrize(("encoding", "end"), [("utf-8-sig", "\r\n"), ("utf-8", "\r")])
 async def test_policies_are_read_in_any_encoding_and_removed_ones_are_listed(
     tmp_path: Path, command: Command, monkeypatch: pytest.MonkeyPatch, encoding: str, end: str
 ) -> None:

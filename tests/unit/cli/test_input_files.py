@@ -114,7 +114,7 @@ async def test_invalid_yaml_prints_a_one_line_error_with_the_location(
     )
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 async def test_an_input_file_is_parsed_as_json_or_else_read_as_text(
     served: Served, command: Command, workflow: str, encoding: str
 ) -> None:

@@ -22,20 +22,22 @@ TEXT = "nodes:\n  - id: ä\n"
         codecs.BOM_UTF8 + TEXT.encode(),
         TEXT.replace("\n", "\r\n").encode(),
         TEXT.replace("\n", "\r").encode(),
-        TEXT.encode("utf-16"),
-        codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
-        TEXT.encode("utf-32"),
     ],
 )
-def test_a_text_is_the_same_in_whatever_encoding_it_was_saved(content: bytes) -> None:
+def test_a_text_is_the_same_with_a_byte_order_mark_and_any_line_endings(content: bytes) -> None:
     assert decode_text(content) == TEXT
 
 
 def test_an_encoding_that_cannot_be_known_is_not_guessed() -> None:
     with pytest.raises(SourceInvalid, check=transcribed("2", "UTF-8", "0xe4")):
         decode_text(TEXT.encode("cp1252"))
-    with pytest.raises(SourceInvalid, match="byte-order mark"):
-        decode_text("a: 1".encode("utf-16-le"))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("text", [TEXT, "a: 1"], ids=["accents", "ASCII"])
+def test_utf_16_is_refused_with_or_without_a_byte_order_mark(text: str, encoding: str) -> None:
+    with pytest.raises(SourceInvalid, match="UTF-16"):
+        decode_text(text.encode(encoding))
 
 
 @pytest.mark.parametrize(

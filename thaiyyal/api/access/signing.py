@@ -59,4 +59,6 @@ def _decode(content: str | bytes) -> str:
     try:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError:
-        raise ValueError("the file is not UTF-8 text, so it was not sent; save it as UTF-8") from None
+        raise ValueError(
+            "the file is not UTF-8 text, so it was not sent; save it as UTF-8, not as UTF-16"
+        ) from None

@@ -9,18 +9,21 @@ const utf16 = (text: string, isBig: boolean) => {
   return bytes
 }
 
-test("a text is the same in UTF-8, and in UTF-16 with a byte-order mark", () => {
+test("UTF-8 is read with or without a byte-order mark", () => {
   const utf8 = new TextEncoder().encode(TEXT)
   for (const bytes of [utf8, new Uint8Array([0xef, 0xbb, 0xbf, ...utf8])])
     expect(decodeText(bytes)).toBe(TEXT)
-  for (const isBig of [false, true]) expect(decodeText(utf16(`\ufeff${TEXT}`, isBig))).toBe(TEXT)
+})
+
+test("UTF-16 is refused with or without a byte-order mark", () => {
+  for (const text of ["plain", TEXT, `\ufeff${TEXT}`])
+    for (const isBig of [false, true]) expect(() => decodeText(utf16(text, isBig))).toThrow("UTF-16")
 })
 
 test("another encoding is not guessed, and a picture is not text", () => {
   const thai = new Uint8Array([0xa2, 0xe9, 0xd2, 0xc7])
   const png = new Uint8Array([0x89, 0x50, 0x4e, 0x47, 0x0d, 0x0a, 0x1a, 0x0a, 0, 0, 0, 0x0d, 0x49, 0x48])
-  for (const bytes of [thai, png, utf16("no mark", false)])
-    expect(() => decodeText(bytes)).toThrow("Save it as UTF-8")
+  for (const bytes of [thai, png]) expect(() => decodeText(bytes)).toThrow("Save it as UTF-8")
 })
 
 test("an empty file is an empty text", () => {

@@ -1,28 +1,22 @@
-/** Decodes a file as UTF-8, or as UTF-16 if it has that byte-order mark. Other encodings are never guessed. */
+/** Decodes the files that a user opens. They must be UTF-8. */
 
-function encodingOf([a, b]: Uint8Array): string {
-  if (a === 0xff && b === 0xfe) return "utf-16le"
-  if (a === 0xfe && b === 0xff) return "utf-16be"
-  return "utf-8"
-}
+export const SAVE_AS_UTF8 = "Save it as UTF-8, not as UTF-16 or Windows-1252."
 
 /** Decode a file. Return undefined for binary data, and for text in another encoding. */
 export function tryDecodeText(bytes: Uint8Array): string | undefined {
   let text: string
   try {
-    text = new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes)
+    text = new TextDecoder("utf-8", { fatal: true }).decode(bytes)
   } catch {
     return undefined
   }
   return text.includes("\0") || text.startsWith("%PDF-") ? undefined : text // A short PDF may have no zero bytes.
 }
 
-/** Decode a file like `tryDecodeText`, but throw if it is not Unicode text. */
+/** Decode a file like `tryDecodeText`, but throw if it is not UTF-8 text. */
 export function decodeText(bytes: Uint8Array): string {
   const text = tryDecodeText(bytes)
   if (text === undefined)
-    throw new Error(
-      "it is not UTF-8 text. Save it as UTF-8, or use an input of type bytes for a binary file.",
-    )
+    throw new Error(`it is not UTF-8 text. ${SAVE_AS_UTF8} For a binary file, use an input of type bytes.`)
   return text
 }

@@ -3,7 +3,7 @@
 import { type Definition, type Json, readYaml } from "../api"
 import { checkSize } from "../files"
 import { fromJson, isLongNumber, textOf } from "../json"
-import { tryDecodeText } from "./textDecoding"
+import { SAVE_AS_UTF8, tryDecodeText } from "./textDecoding"
 import { go } from "../route"
 import type { ValidationIssue } from "./useValidation"
 
@@ -19,7 +19,8 @@ interface ParsedWorkflow {
 export async function readWorkflowText(file: File): Promise<string> {
   checkSize(file.size)
   const text = tryDecodeText(new Uint8Array(await file.arrayBuffer()))
-  if (text === undefined) throw new Error("it is not UTF-8 text. Choose a JSON, YAML or Python file.")
+  if (text === undefined)
+    throw new Error(`it is not UTF-8 text. Choose a JSON, YAML or Python file. ${SAVE_AS_UTF8}`)
   if (!text.trim()) throw new Error("the file is empty.")
   return text
 }

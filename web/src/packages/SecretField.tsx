@@ -4,7 +4,7 @@ import { FileUp, X } from "lucide-react"
 import { type ReactNode, useId, useRef, useState } from "react"
 import { bytes, pluralize } from "../format"
 import { renderInlineCode } from "../components/inlineCode"
-import { tryDecodeText } from "../components/textDecoding"
+import { SAVE_AS_UTF8, tryDecodeText } from "../components/textDecoding"
 import { fileDropHandlers } from "../components/fields/fileDrop"
 
 const BYTES_MAX = 64 * 1024
@@ -36,8 +36,9 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
   const readFile = async (file: File) => {
     if (file.size > BYTES_MAX) return setRefusal(`${file.name} is larger than ${bytes(BYTES_MAX)}.`)
     const text = tryDecodeText(new Uint8Array(await file.arrayBuffer().catch(() => new ArrayBuffer())))
-    if (text === undefined)
-      return setRefusal(`${file.name} is not UTF-8 text. Encode a binary file as Base64.`)
+    // UTF-16 without a byte-order mark can be valid UTF-8, with a control character for most letters.
+    if (text === undefined || /[^\P{Cc}\s]/u.test(text))
+      return setRefusal(`${file.name} is not UTF-8 text. ${SAVE_AS_UTF8} Encode a binary file as Base64.`)
     if (!text.trim()) return setRefusal(`${file.name} is empty or cannot be read.`)
     setSecret(file.name, text.replace(/^(.*)\r?\n$/, "$1"))
   }

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -66,26 +67,47 @@ class Template:
     python: dict[str, str] = dataclasses.field(default_factory=dict)
 
 
-def read_template(name: str, files: Mapping[str, bytes]) -> Template:
+type _Decoder = Callable[[bytes], str]
+
+
+def read_template(name: str, files: Mapping[str, bytes], decode: _Decoder = decode_text) -> Template:
     """Parse a template from its files, keyed by their paths in its folder. Raises `TemplateInvalid`."""
     if not NAME.fullmatch(name):
         raise TemplateInvalid(
             f"{name!r} is not a valid template name: use up to 64 lowercase letters, digits, `-` and `_`"
         )
     try:
-        about = msgspec.convert(_read_object(name, files, "template.json"), TemplateMetadata)
+        about = msgspec.convert(_read_object(name, files, "template.json", decode), TemplateMetadata)
     except msgspec.ValidationError as error:
         raise TemplateInvalid(f"{name}/template.json: {error}") from None
     samples = {
-        found[1]: _read_object(name, files, path)
+        found[1]: _read_object(name, files, path, decode)
         for path in sorted(files)
         if (found := _SAMPLE.fullmatch(path))
     }
-    readme = _read_text(name, files, "README.md") if "README.md" in files else ""
-    workflow, text = _read_object(name, files, "workflow.json"), _read_text(name, files, "workflow.json")
+    readme = _read_text(name, files, "README.md", decode) if "README.md" in files else ""
+    workflow, text = (
+        _read_object(name, files, "workflow.json", decode),
+        _read_text(name, files, "workflow.json", decode),
+    )
     digests = {path: hashlib.sha256(content).hexdigest() for path, content in files.items()}
-    python = {path: _read_text(name, files, path) for path in sorted(files) if _PYTHON.fullmatch(path)}
+    python = {
+        path: _read_text(name, files, path, decode) for path in sorted(files) if _PYTHON.fullmatch(path)
+    }
     return Template(name, about, workflow, text, readme, samples, template_hash(digests), python)
+
+
+def read_stored_template(name: str, files: Mapping[str, bytes]) -> Template:
+    """Parse a template of a stored catalogue, in which releases up to 0.23.0 also accepted UTF-16 and UTF-32."""
+    return read_template(name, files, decode_any_unicode)
+
+
+def decode_any_unicode(content: bytes) -> str:
+    """Decode UTF-8, UTF-16 or UTF-32 text, and normalize its line endings to LF. Raises `SourceInvalid`."""
+    try:
+        return content.decode(json.detect_encoding(content)).replace("\r\n", "\n").replace("\r", "\n")
+    except UnicodeDecodeError as error:
+        raise SourceInvalid(f"it is not {error.encoding.upper()} text") from None
 
 
 def template_hash(digests: Mapping[str, str]) -> str:
@@ -95,20 +117,20 @@ def template_hash(digests: Mapping[str, str]) -> str:
     ).hexdigest()
 
 
-def _read_text(name: str, files: Mapping[str, bytes], path: str) -> str:
+def _read_text(name: str, files: Mapping[str, bytes], path: str, decode: _Decoder) -> str:
     if path not in files:
         raise TemplateInvalid(f"{name}/{path} is missing: every template must have one")
     if len(files[path]) > FILE_BYTES_MAX:
         raise TemplateInvalid(f"{name}/{path} has {len(files[path]):,} bytes; the maximum is 1 MiB")
     try:
-        return decode_text(files[path])
+        return decode(files[path])
     except SourceInvalid as error:
         raise TemplateInvalid(f"{name}/{path}: {error}") from None
 
 
-def _read_object(name: str, files: Mapping[str, bytes], path: str) -> Tree:
+def _read_object(name: str, files: Mapping[str, bytes], path: str, decode: _Decoder) -> Tree:
     try:
-        value = read_source(_read_text(name, files, path), "json").value
+        value = read_source(_read_text(name, files, path, decode), "json").value
     except SourceInvalid as error:
         raise TemplateInvalid(f"{name}/{path}: {error}") from None
     if not isinstance(value, dict):

@@ -24,7 +24,7 @@ from node.features.templates.format.parameters import (
     validate_answers,
 )
 from node.features.templates.format.requirements import custom_type_uses, steps_in, workflow_requirements
-from node.features.templates.format.template import Template, Tree, read_template
+from node.features.templates.format.template import Template, Tree, read_stored_template
 from node.features.templates.instantiation.messages import (
     BuiltWorkflow,
     MissingRequirement,
@@ -49,7 +49,7 @@ memory_bytes_max: Final = 1024**3
 def run_template_job(job: TemplateJob) -> TemplateJobResult:
     """Run a job. Problems with the template, workflow or answers are returned, never raised."""
     try:
-        template, answers = read_template(job.name, job.files), json.loads(job.answers)
+        template, answers = read_stored_template(job.name, job.files), json.loads(job.answers)
         return {"try": _prepare_sample_run, "use": _instantiate, "update": _merge_update}[job.task](
             job, template, answers
         )

@@ -425,7 +425,7 @@ def form(quarter, review, monkeypatch, tmp_path):
 def test_a_form_is_read_in_common_encodings(review, form):
     text = review("--form").replace("? jwt:zoë", "Keep jwt:zoë")
     for content in (
-        text.replace("\n", "\r\n").encode("utf-16"),
+        text.replace("\n", "\r\n").encode("utf-8-sig"),
         text.replace("  #", "\t#").encode("utf-8-sig"),
         text.replace("  #", "\xa0 #").replace("Keep ", "Keep\xa0").encode(),
         unicodedata.normalize("NFD", text.replace("  #", " #")).encode(),

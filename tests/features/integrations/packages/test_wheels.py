@@ -295,10 +295,9 @@ def test_a_password_that_makes_the_url_invalid_is_not_shown(gather, start):
     assert PASSWORD not in refused.value.message
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_written_by_windows_and_macos_are_accepted(tmp_path, gather, encoding):
+def test_files_written_by_windows_and_macos_are_accepted(tmp_path, gather):
     own, lock = make_wheel(tmp_path, "acme"), tmp_path / "pylock.toml"
-    lock.write_text(lock_text([wheel(own)]), encoding, newline="\r\n")
+    lock.write_text(lock_text([wheel(own)]), "utf-8-sig", newline="\r\n")
     own.with_name(f"._{own.name}").write_bytes(b"\0\5\26\7")
     assert gather(tmp_path, lock=lock).keys() == {own.name}
     with pytest.raises(RequestInvalid, check=transcribed()):

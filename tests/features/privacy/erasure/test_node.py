@@ -89,9 +89,8 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     for text, status in (record["receipt"], 0), (record["receipt"].replace('"items":1', '"items":2'), 1):
         (tmp_path / "r").write_text(text)
         data(verify, status)
-    for encoding in "utf-8-sig", "utf-16":  # PowerShell's `>` writes these encodings.
-        (tmp_path / "r").write_text(record["receipt"], encoding)
-        data(verify)
+    (tmp_path / "r").write_text(record["receipt"], "utf-8-sig")
+    data(verify)
     assert json.loads(data(f"{verify} --json"))["receipt"]["id"] == done["id"]
 
 

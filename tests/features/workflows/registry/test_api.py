@@ -121,7 +121,7 @@ async def test_an_invalid_yaml_workflow_is_also_returned_as_json(served: Served)
     text = (
         "nodes: [{id: a, type: number, data: {value: 1}}]\nedges:\n  - source: a\n    target: x\nlanguage: 1"
     )
-    report = await _validate_yaml(served, text.encode("utf-16"))
+    report = await _validate_yaml(served, text.encode("utf-8-sig"))
     assert not report["valid"]
     (problem,) = report["problems"]
     assert (problem["path"], problem["line"], problem["column"]) == ("edges[0].target", 4, 13)

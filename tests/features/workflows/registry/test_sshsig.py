@@ -161,7 +161,6 @@ def test_a_private_key_stays_with_the_client_and_is_in_no_error(keys: dict[str, 
     "file",
     [
         codecs.BOM_UTF8 + FILE.replace(b"\n", b"\r\n"),
-        FILE.decode().encode("utf-16"),
         b"# refunds\r\nworkflow_id: refund\r\nlanguage: 2\r\nnodes: []",
         b"{workflow_id: refund, language: 2, nodes: []}",
     ],

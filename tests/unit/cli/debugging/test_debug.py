@@ -90,7 +90,7 @@ def test_a_bare_step_name_gets_a_hint_with_its_expression() -> None:
     assert step_result_hint("discounts", ["discount"]) is None
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_a_script_is_read_in_common_encodings_and_line_endings(encoding: str, end: str) -> None:
     saved = end.join(["# why?", "", " goto größe ", "back"]).encode(encoding)
@@ -101,6 +101,13 @@ def test_a_script_that_is_not_unicode_is_rejected_with_the_line_number() -> None
     saved = "# größe\nback\ngoto größe".encode("cp1252")
     with pytest.raises(DebugCommandError, check=transcribed("3", "UTF-8")):
         list(script_lines(io.BufferedReader(io.BytesIO(saved))))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_a_script_in_utf_16_is_refused_before_its_first_command(encoding: str) -> None:
+    saved = "# why?\nback\n".encode(encoding)
+    with pytest.raises(DebugCommandError, match="UTF-16"):
+        next(script_lines(io.BufferedReader(io.BytesIO(saved))))
 
 
 LOOP = {"waits_for": "loop"}

@@ -264,7 +264,7 @@ def test_age_decrypts_a_bundle_encrypted_for_age_and_ssh_keys(incident):
 async def test_a_bundle_encrypted_by_age_is_decrypted(debug, incident, form):
     key_of("other")
     armor = [] if form == "binary" else ["--armor"]
-    content = age("-r", key_of("ann", "utf-16"), *armor, given=incident.read_bytes())
+    content = age("-r", key_of("ann", "utf-8-sig"), *armor, given=incident.read_bytes())
     if form == "pasted":
         content = b"\xef\xbb\xbf\r\n" + content.replace(b"\n", b"\r\n") + b"\r\n"
     incident.write_bytes(content)

@@ -324,7 +324,7 @@ def test_files_are_read_in_each_encoding_with_each_line_end(
 def test_an_encoding_other_than_utf_8_is_refused(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "days.ics"
     file.write_bytes("BEGIN:VCALENDAR\nX-WR-CALNAME:Праздники\nEND:VCALENDAR\n".encode(encoding))
-    with pytest.raises(Stop, match="save the file as UTF-8"):
+    with pytest.raises(Stop, match="UTF-16"):
         closed(files=[str(file)])
 
 

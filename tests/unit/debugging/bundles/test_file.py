@@ -20,7 +20,7 @@ from node.coordinator.state.executions.execution import decode_execution, encode
 from node.coordinator.state.executions.journal import EntryKind
 from node.errors import Conflict, NotFound
 from node.features.debugging.bundles.format import json_text, reader, value_json
-from node.features.debugging.bundles.format.file import pack_bundle, unpack_bundle, with_logs
+from node.features.debugging.bundles.format.file import BundleInvalid, pack_bundle, unpack_bundle, with_logs
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.recordings.evaluation import EvaluateJob
 from node.features.debugging.recordings.state_at_event import StateAtEventJob
@@ -187,7 +187,6 @@ HANDLED = {
     "by Explorer": lambda files: {"desktop.ini": b"", "children/Thumbs.db": b"", **files},
     "by tar": lambda files: {"./": b""} | {f"./{name}": files[name] for name in sorted(files)},
     "by Notepad": each_text(lambda text: text.replace("\n", "\r\n").encode("utf-8-sig")),
-    "as UTF-16": each_text(lambda text: text.encode("utf-16")),
     "by a formatter": each_text(lambda text: json.dumps(json.loads(text), indent="\t", ensure_ascii=True)),
 }
 
@@ -198,6 +197,13 @@ def test_a_bundle_is_unchanged_after_being_unzipped_saved_and_rezipped(bundle, h
     for each in (bundle, greeting):
         again = unpack_bundle(zip_of(HANDLED[how](unzipped(pack_bundle(each))), zipfile.ZIP_STORED))
         assert (again.sources, again.edited) == (each.sources, ())
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_a_bundle_whose_files_were_saved_as_utf_16_is_refused(bundle, encoding):
+    files = each_text(lambda text: text.encode(encoding))(unzipped(pack_bundle(bundle)))
+    with pytest.raises(BundleInvalid, match="UTF-16"):
+        unpack_bundle(zip_of(files))
 
 
 def test_a_bundle_with_reordered_json_keys_shows_all_its_events():

@@ -92,7 +92,7 @@ def lines_of(content: bytes) -> StepLines:
     return StepLines(read_source(decode_text(content)))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize(("indent", "ending"), [(2, "\n"), ("\t", "\r\n")])
 def test_every_line_of_a_step_maps_to_it_in_any_json_formatting(
     encoding: str, indent: str, ending: str

@@ -1,7 +1,8 @@
-"""Formats a bundle's files as readable JSON, and parses them however a text editor has saved them. Pure."""
+"""Formats a bundle's files as readable JSON, and parses them after a text editor has saved them. Pure."""
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import json
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ import msgspec
 from node.features.debugging.bundles.format import file_limits as limits
 from node.features.debugging.bundles.format.errors import BundleInvalid
 from node.language.loading.loader import body_bytes_max
-from node.language.loading.source import SourceInvalid, decode_text, encoding_of
+from node.language.loading.source import HAS_ZERO_BYTES
 from node.language.packages.pins import PINS_PREFIX, merges_steps, with_merging
 
 _INDENTED_BYTES_MAX: Final = 64 * 1024  # larger files have one line per move or entry
@@ -103,13 +104,10 @@ def parse_document(name: str, content: bytes, memory: ParseMemoryBudget) -> Any:
 
 
 def _utf8(name: str, content: bytes) -> bytes:
-    encoding, mark_length = encoding_of(content)
-    if encoding == "utf-8":
-        return content[mark_length:]
-    try:
-        return decode_text(content).encode()
-    except SourceInvalid as error:
-        raise BundleInvalid(f"{name}: {error.message}") from None
+    """Return the JSON without a byte-order mark. It is not decoded, because a string can need much more memory."""
+    if b"\0" in content[:4]:  # JSON starts with an ASCII character, which has a zero byte in UTF-16.
+        raise BundleInvalid(f"{name}: {HAS_ZERO_BYTES}")
+    return content.removeprefix(codecs.BOM_UTF8)
 
 
 def format_definition(payload: bytes) -> bytes:

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from node.features.templates.format.parameters import Path
-from node.language.loading.source import SourceInvalid, decode_text, read_source
+from node.features.templates.format.template import decode_any_unicode
+from node.language.loading.source import SourceInvalid, read_source
 
 unpacked_bytes_max: Final = 16 * 1024 * 1024
 """The limit on the unpacked size of all archives in one file.
@@ -168,8 +169,9 @@ def _is_json(text: str) -> bool:
 
 
 def _text_of(content: bytes) -> str | None:
+    """Decode a file in any likely encoding, so that the search misses no secret in an attachment."""
     try:
-        text = decode_text(content)
+        text = decode_any_unicode(content)
     except SourceInvalid:
         text = content.decode("latin-1")  # common in spreadsheet exports
         return None if re.search("[\0-\b\x0e-\x1f]", text) else text
