@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Awaitable
 
 import pytest
-from msgspec import structs
 
 from node.cluster.admin import MemberView
 from node.cluster.membership.autopilot import (
@@ -19,25 +18,11 @@ from node.cluster.membership.autopilot import (
     observe,
 )
 from node.cluster.membership.tolerance import describe_lasting_loss
-from node.coordinator.state.feature_levels import LEVEL
 from node.errors import RequestInvalid
-from tests.support.rigs import cluster_rig
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.rigs.cluster_rig import Node, Rig
 from tests.transcripts import transcribed
 from tests.waiting import until
-
-
-@pytest.fixture
-async def upgraded(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> Rig:
-    """Three voters at the newest feature level."""
-    member = cluster_rig.member
-    monkeypatch.setattr(cluster_rig, "member", lambda *facts: structs.replace(member(*facts), level=LEVEL))
-    await rig.found("n1")
-    for name in ("n2", "n3"):
-        await rig.join(name)
-    await rig.until_voters("n1", "n2", "n3")
-    await until(lambda: all(node.coordinator.state.level == LEVEL for node in rig.nodes.values()))
-    return rig
 
 
 async def roles(rig: Rig) -> tuple[Node, Node, Node]:
@@ -60,8 +45,8 @@ async def refusal(call: Awaitable[object]) -> str:
     return raised.value.message
 
 
-async def test_a_drained_leader_hands_over_and_remains_a_voter(upgraded: Rig) -> None:
-    leader, other, _ = await roles(upgraded)
+async def test_a_drained_leader_hands_over_and_remains_a_voter(three: Rig) -> None:
+    leader, other, _ = await roles(three)
     await other.control.drain(leader.name, on=True)
 
     async def is_drained() -> bool:
@@ -69,7 +54,7 @@ async def test_a_drained_leader_hands_over_and_remains_a_voter(upgraded: Rig) ->
 
     await until(is_drained)
     assert (await view_of(other, leader.name)).vote == "voter"
-    assert upgraded.voters() == ["n1", "n2", "n3"]
+    assert three.voters() == ["n1", "n2", "n3"]
 
 
 def test_the_autopilot_never_takes_the_vote_of_a_node_that_drains_for_a_restart() -> None:
@@ -100,8 +85,8 @@ def test_the_advice_is_to_stop_a_drain_that_has_cost_the_cluster_its_voters() ->
     assert "drain" not in describe_shortage(ClusterObservation(leader_id="a", commit_index=1, seats=seats), 5)
 
 
-async def test_a_voter_is_not_drained_while_the_majority_needs_it(upgraded: Rig) -> None:
-    leader, drained, down = await roles(upgraded)
+async def test_a_voter_is_not_drained_while_the_majority_needs_it(three: Rig) -> None:
+    leader, drained, down = await roles(three)
     view = await leader.control.drain(drained.name, on=True)
     assert (view.drained, view.needed_for_majority) == (True, False)
     assert (await leader.control.view()).members_draining == 1
@@ -110,8 +95,8 @@ async def test_a_voter_is_not_drained_while_the_majority_needs_it(upgraded: Rig)
     assert (view.drained, view.needed_for_majority, view.detail) == (False, True, transcribed())
 
 
-async def test_each_way_to_lose_a_vote_needs_consent_and_changes_nothing_without_it(upgraded: Rig) -> None:
-    leader, asked, target = await roles(upgraded)
+async def test_each_way_to_lose_a_vote_needs_consent_and_changes_nothing_without_it(three: Rig) -> None:
+    leader, asked, target = await roles(three)
     messages = {
         await refusal(asked.control.drain(target.name, on=True, give_up_vote=True)),
         await refusal(asked.control.remove(target.name, force=True)),
@@ -124,30 +109,35 @@ async def test_each_way_to_lose_a_vote_needs_consent_and_changes_nothing_without
     await refusal(asked.control.drain(target.name, on=True, give_up_vote=True))
     await refusal(asked.control.remove(target.name, force=False))
     await asked.control.drain(target.name, on=True, give_up_vote=True, has_consent=True)
-    await until(lambda: target.name not in upgraded.voters())
+    await until(lambda: target.name not in three.voters())
 
 
-async def test_a_vote_moves_to_a_standby_without_consent_but_a_removal_needs_it(upgraded: Rig) -> None:
-    await upgraded.join("n4")
-    leader, other, target = await roles(upgraded)
+async def test_a_vote_moves_to_a_standby_without_consent_but_a_removal_needs_it(three: Rig) -> None:
+    await three.join("n4")
+    leader, other, target = await roles(three)
     message = await refusal(leader.control.remove(target.name, force=True))
     assert message.replace(target.name, "NODE") == transcribed()
     await leader.control.drain(target.name, on=True, give_up_vote=True)
-    await upgraded.until_voters(leader.name, other.name, "n4")
+    await three.until_voters(leader.name, other.name, "n4")
     await leader.control.remove(target.name, force=False)
 
 
-async def test_a_termination_notice_moves_the_vote_only_if_another_node_can_take_it(upgraded: Rig) -> None:
-    leader, _, target = await roles(upgraded)
+async def test_a_termination_notice_moves_the_vote_only_if_another_node_can_take_it(three: Rig) -> None:
+    leader, _, target = await roles(three)
     view = await leader.control.drain(target.name, on=True, within_s=60)
     assert (view.keeps_vote, view.gone_by is not None) == (True, True)
     await leader.control.drain(target.name, on=False)
-    await upgraded.join("n4")
+    await three.join("n4")
     assert not (await leader.control.drain(target.name, on=True, within_s=60)).keeps_vote
 
 
-async def test_during_an_upgrade_the_drain_of_a_voter_needs_consent(three: Rig) -> None:
-    leader, _, target = await roles(three)
+async def test_during_an_upgrade_the_drain_of_a_voter_needs_consent(rig: Rig) -> None:
+    rig.level_max = LEVEL_0_23
+    await rig.found("n1")
+    for name in ("n2", "n3"):
+        await rig.join(name)
+    await rig.until_voters("n1", "n2", "n3")
+    leader, _, target = await roles(rig)
     await refusal(leader.control.drain(target.name, on=True))
     assert not (await leader.control.drain(target.name, on=True, has_consent=True)).keeps_vote
 
@@ -166,8 +156,8 @@ def test_the_voters_shrink_only_without_a_replacement(
     assert bool(describe_lasting_loss(now, departing)) == shrinks
 
 
-async def test_of_two_draining_voters_only_the_first_may_be_stopped(upgraded):
-    leader, first, second = await roles(upgraded)
+async def test_of_two_draining_voters_only_the_first_may_be_stopped(three):
+    leader, first, second = await roles(three)
     assert (await leader.control.drain(first.name, on=True)).drained
     assert not (await leader.control.drain(second.name, on=True)).drained
     assert (await view_of(leader, first.name)).drained
@@ -175,9 +165,9 @@ async def test_of_two_draining_voters_only_the_first_may_be_stopped(upgraded):
     assert (await view_of(leader, second.name)).drained
 
 
-async def test_concurrent_drains_cannot_both_count_on_one_standby(upgraded):
-    await upgraded.join("n4")
-    leader, *others = await roles(upgraded)
+async def test_concurrent_drains_cannot_both_count_on_one_standby(three):
+    await three.join("n4")
+    leader, *others = await roles(three)
     drains = [leader.control.drain(each.name, on=True, give_up_vote=True) for each in others]
     results = await asyncio.gather(*drains, return_exceptions=True)
     assert sorted(type(each).__name__ for each in results) == ["ConsentRequired", "MemberView"]

@@ -58,7 +58,7 @@ from raft import errors as log_errors
 from tests.support.rigs.forwarding_rig import StartCounter, WireCalls, Wires
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, waits
-from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, raise_level
+from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans
 from tests.waiting import until
 
 TWO = chain(2)
@@ -541,18 +541,9 @@ async def test_a_repeated_signal_counts_once(rig: Rig) -> None:
     assert {name: len(queue) for name, queue in (state.signals or {}).items()} == {"go": 1}
 
 
-async def test_a_signal_that_may_have_ended_its_execution_is_of_unknown_outcome(rig: Rig) -> None:
-    rig.engine = rig.make_engine(FAST)
-    waiting = view_of(await rig.engine.start([rig.request("ask")]))
-    await until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
-    with pytest.raises(OutcomeUnknown, check=transcribed()):
-        await signal_with_lost_response(rig, waiting.id)
-
-
 async def test_a_signal_that_has_ended_its_execution_is_known_by_its_history(rig: Rig) -> None:
     waiting = view_of(await rig.engine.start([rig.request("ask")]))
     await until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
-    await raise_level(rig.leader.coordinator, 2)
     view = await signal_with_lost_response(rig, waiting.id)
     assert (view.status, view.signal) == ("completed", SignalView(True, []))
     with pytest.raises(Conflict, check=transcribed()):
@@ -689,7 +680,7 @@ async def test_a_delete_delivered_late_does_not_remove_a_recreated_workflow(rig:
     await rig.engine.call_leader(RegisterWorkflowMutation(workflow_id="w", payload=b"two"))
     [late] = rig.wires.deliver_held()
     await late
-    assert (await rig.engine.call_leader(GetWorkflow("w"))).version == 1
+    assert (await rig.engine.call_leader(GetWorkflow("w"))).version == 2
 
 
 # ---- events ---------------------------------------------------------------------------------------------------

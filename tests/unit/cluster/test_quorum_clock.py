@@ -160,7 +160,7 @@ async def test_an_invalid_clock_reading_is_ignored():
     leader = Leader(voters=2)
     for unix_time in (float("nan"), float("inf"), -1.0):
         await leader.book.handle_report("n2", facts.encode(NodeFacts(wall=unix_time)))
-        assert leader.off_s() == 0.0
+        assert leader.off_s() == NEVER, "it still waits for a valid reading"
 
 
 async def test_each_clock_is_compared_with_the_quorum_clock():

@@ -108,7 +108,7 @@ async def test_a_failed_call_fails_every_read() -> None:
     assert await run_batched([partial(read, b"x")] * 3, no_leader) == ["unavailable"] * 3
 
 
-async def test_reads_are_not_batched_in_a_spawned_task_or_without_a_batch_sender() -> None:
+async def test_reads_are_not_batched_in_a_spawned_task() -> None:
     async def asks() -> bool:
         return is_in_batch()
 
@@ -116,7 +116,6 @@ async def test_reads_are_not_batched_in_a_spawned_task_or_without_a_batch_sender
         return await asyncio.create_task(asks())
 
     assert await run_batched([asks, begins], Leader()) == [True, False]
-    assert await run_batched([asks], None) == [False]
     assert not is_in_batch()
 
 

@@ -133,7 +133,7 @@ def test_an_unknown_language_level_is_refused(level: Any):
 
 
 def test_level_1_can_be_named():
-    assert load(workflow(language=1)).level == 1
+    assert load(workflow(language=1)).language_version == 1
 
 
 def test_level_1_has_no_bytes():

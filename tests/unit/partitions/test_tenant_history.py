@@ -263,8 +263,8 @@ async def test_a_late_purge_spares_the_history_of_a_tenant_that_has_returned(sou
 
 async def test_a_late_purge_spares_the_records_of_the_next_attempt(source, target):
     owner = "schedules/shop/daily"
-    source.engine.stores.add_recorded([FeatureRecord(owner, 1, 0, source.engine.state.now, b"x")])
     await start(source, "shop")
+    source.engine.stores.add_recorded([FeatureRecord(owner, 1, 0, source.engine.state.now, b"x")])
     refused = await Attempt(source, target, "shop", offset_s=0.002).copy()
     refused.part.close()
     await target.engine.commands.propose(RefuseTenant("shop", 1))

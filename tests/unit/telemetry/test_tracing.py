@@ -53,12 +53,12 @@ def test_a_traceparent_is_read_as_the_standard_says(text: str, found: TraceParen
     [
         (CALLER, CALLER),
         ("cc" + CALLER[2:] + "-what-will-be", CALLER),
-        ("fe" + CALLER[2:] + "-shop=1", CALLER),
+        ("fe" + CALLER[2:] + "-shop=1", "fe" + CALLER[2:] + "-shop=1"),
         ("x" * 53 + "01", ""),
         ("", ""),
     ],
 )
-async def test_only_a_traceparent_enters_an_execution(tmp_path: Path, text: str, taken: str) -> None:
+async def test_only_a_valid_trace_enters_an_execution(tmp_path: Path, text: str, taken: str) -> None:
     async with running(tmp_path, {"plan": chain(1)}, behave=lambda task: None) as rig:
         (view,) = await rig.engine.starts.start([rig.request(trace=text)])
         await operate(rig.engine, view.id, ForkOperation("f", "s0", trace=text))

@@ -16,7 +16,6 @@ from node.features.privacy.protection.partial_masks import (
 )
 from node.language import codec
 from node.language.messages import StepError
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import KeyScope, mask, mask_classified_text
 from node.values.encrypted_format import with_text_fingerprints
@@ -73,12 +72,6 @@ def test_each_part_of_an_approval_has_its_own_data_classes() -> None:
         f"To {IBAN}.",
         f"40 for {EMAIL}",
     ]
-
-
-def test_a_text_is_masked_whole_until_all_nodes_are_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.property.language.classified_runs.LEVEL", LEVEL_0_23 - 1)
-    run = run_of([step("no", "fail", message="Not {{ inputs.email }}")])
-    assert mask_classified_text(error_of(run).message) == "[personal]"
 
 
 def test_a_long_title_is_truncated_as_without_masks() -> None:

@@ -6,5 +6,8 @@ from tests.unit.cli.cluster.test_doctor import member
 
 
 def test_limits_that_the_kernel_enforces_are_distinguished_from_watched_limits() -> None:
-    members = [member("first", limits="kernel"), member("second", limits="watched", why_watched="no cgroups")]
+    members = [
+        member("first", limits="kernel"),
+        member("second", limits="watched", no_kernel_limits_reason="no cgroups"),
+    ]
     assert limits_lines(members) == [transcribed("first"), transcribed("second", "no cgroups")]

@@ -36,7 +36,7 @@ from node.values.references import (
 from tests.support.rigs.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, image, make_plan, spawns, start, waits
-from tests.unit.coordinator.rig import running
+from tests.unit.coordinator.rig import running, settle
 
 DAY = 86_400.0
 
@@ -119,6 +119,7 @@ async def test_an_invalid_payload_is_not_proposed(tmp_path: Path) -> None:
             voters=lambda: frozenset({"n1"}),
         )
         worker = MemoryCalls(links, "w1")
+        await settle()
         before = len(rig.log.entries)
         good = wire.PinCall(1, 0, bytes(32), 1.0)
         for fields in IMPOSSIBLE:

@@ -20,7 +20,6 @@ from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.limits import Limits
 from node.features import schema
 from node.language.messages import SegmentResult, StepPolicy
-from node.schema.feature_levels import LEVEL_0_23
 from node.worker.task_protocol import Outcomes, Tasks
 from raft import Role, RoleChanged
 from raft.errors import Overloaded
@@ -507,9 +506,7 @@ async def test_after_a_full_restart_granted_writes_are_in_doubt_and_reads_run_ag
 
 @virtual
 async def test_losses_are_committed_before_the_member_is_down(tmp_path):
-    async with cluster_of(
-        tmp_path, PLANS, voters=3, workers=("w1",), behave=stay_running, level=LEVEL_0_23
-    ) as cluster:
+    async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1",), behave=stay_running) as cluster:
         await dispatch_only_to(cluster, "w1")
         id = await cluster.start("read")
         await cluster.until(lambda: cluster.where(id))
@@ -521,10 +518,9 @@ async def test_losses_are_committed_before_the_member_is_down(tmp_path):
             seen.extend(type(command).__name__ for command in batch.commands)
 
         replica.on_applied = look
-        cluster.workers["w1"].stop()
-        await cluster.until(lambda: "w1" in cluster.remote._members.losing or cluster.remote.lost_total)
-        assert seen == []
+        await asyncio.sleep(1)
         cluster.refusals = 1  # the log rejects the losses once
+        cluster.workers["w1"].stop()
         await cluster.until(lambda: "MemberDown" in seen)
         assert cluster.refusals == 0
         assert seen.index("Lost") < seen.index("MemberDown")

@@ -265,8 +265,7 @@ def test_a_child_that_is_left_out_is_not_found_with_the_reason(bundle):
 
 
 def test_compiled_definitions_are_cached_per_language_settings(bundle, monkeypatch):
-    monkeypatch.setattr(reader, "plans_max", 2)
-    monkeypatch.setattr(reader, "_plans", type(reader._plans)())
+    monkeypatch.setattr(reader, "_plans", type(reader._plans)(2))
     payload = bundle.sources[bundle.id].payload
     first = BundleRecordingReader(bundle).plan(payload)
     assert BundleRecordingReader(unpack_bundle(pack_bundle(bundle))).plan(payload) is first

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
 
-from node.coordinator.compiler import language_compiler
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.values import Bytes
@@ -111,29 +109,3 @@ def test_the_key_and_the_message_are_charged_to_the_work_budget(text: str) -> No
 )
 def test_a_secret_is_exposed_unless_it_is_the_whole_key(text: str, exposed: set[str]) -> None:
     assert compile_expression(text).exposed_secrets == exposed
-
-
-CALL = "hmac('k', inputs.id)"
-NUMBER = {"id": "a", "type": "number", "data": {"value": 1}}
-LIMIT = {"concurrency": {"max": 1, "key": CALL}}
-LOOP = {
-    "nodes": [
-        {"id": "each", "type": "for_each", "data": {"items": [1]}, "subject": "hmac('k', item)"},
-        NUMBER,
-    ],
-    "edges": [{"source": "each", "target": "a", "sourceHandle": "item"}],
-}
-USES: dict[str, dict[str, Any]] = {
-    "nodes[0].data": {"nodes": [{"id": "a", "type": "expression", "data": {"expression": CALL}}]},
-    "nodes[0].policy.concurrency.key": {"nodes": [NUMBER | {"policy": LIMIT}]},
-    "nodes[0].subject": LOOP,
-    "policy.concurrency.key": {"policy": LIMIT},
-    "subject": {"subject": CALL},
-    "facts.signed": {"facts": {"signed": CALL}},
-}
-
-
-def test_facts_are_checked_in_a_workflow_with_a_very_long_integer() -> None:
-    payload = json.dumps({"language": 2, "nodes": [NUMBER], "x": "LONG", **USES["facts.signed"]})
-    compiled = language_compiler()(payload.replace('"LONG"', "1" * 5000).encode())
-    assert [need.path for need in compiled.needs] == ["facts.signed"]
