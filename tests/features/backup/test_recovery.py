@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.coordinator.state.cluster.members import ClusterMember, secret_hash
+from node.coordinator.state.feature_levels import LEVEL
 from node.features.backup.recovery import RecoverRefused, inspect_voter, recover_single
 from node.features.backup.state import ResumeCluster
 from raft.files import DataDirectoryLocked, DirectoryLock
@@ -45,7 +46,8 @@ async def lost_cluster(directory: Path) -> dict[str, str]:
         )
         secret, _ = await rig.engine.cluster.create_token("any", 60.0, 1)
         await rig.engine.cluster.admit(
-            secret_hash(secret), ClusterMember("x", "h:3", "h:4", "voter", "1", 1, None, {}, key=b"k")
+            secret_hash(secret),
+            ClusterMember("x", "h:3", "h:4", "voter", "1", 1, None, {}, key=b"k", level=LEVEL),
         )
     add_config(directory, Config({ids["me"]: "h:1", "x": "h:3", "y": "h:5"}, {"z": "h:7"}))
     (directory / "security").mkdir()

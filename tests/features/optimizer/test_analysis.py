@@ -76,7 +76,7 @@ async def test_a_requested_analysis_runs_immediately_and_reads_do_not_query_the_
     await rig.run(20)
     rig.has_processor = False
     assert ((await rig.calls.suggestions("order"))["is_stale"], rig.tables.asked) == (True, {})
-    view = await rig.calls.look("order")
+    view = await rig.calls.analyze("order")
     assert (view["executions"], view["is_stale"], view["problems"]) == (20, False, [])
     await rig.run(5)
     assert (await rig.calls.suggestions("order"))["is_stale"]
@@ -85,7 +85,7 @@ async def test_a_requested_analysis_runs_immediately_and_reads_do_not_query_the_
 async def test_an_analysis_of_lagging_tables_stays_stale(rig):
     await rig.run(1)
     for rig.tables.behind_s, is_stale in ((10.0, True), (0.0, False)):
-        assert (await rig.calls.look("order"))["is_stale"] is is_stale
+        assert (await rig.calls.analyze("order"))["is_stale"] is is_stale
 
 
 async def test_rule_failures_are_counted_and_logged_and_do_not_affect_other_rules(rig, monkeypatch, caplog):
@@ -97,7 +97,7 @@ async def test_rule_failures_are_counted_and_logged_and_do_not_affect_other_rule
     monkeypatch.setattr(FindSuggestions, "answer", answer)
     await rig.run(1)
     with caplog.at_level(logging.WARNING):
-        view = await rig.calls.look("order")
+        view = await rig.calls.analyze("order")
     assert [each["steps"] for each in view["suggestions"]] == [["a"]]
     assert view["problems"] == [transcribed("retries", "10 s")]
     assert [each.rule for each in caplog.records if hasattr(each, "rule")] == [
@@ -117,7 +117,7 @@ async def test_concurrent_requests_share_one_analysis(rig):
 
 async def test_without_analytics_it_says_what_is_missing(rig, monkeypatch):
     rig.tables.failure = Unavailable("no voter has tables")
-    assert await refused(rig.calls.look("order"), "unavailable") == transcribed()
+    assert await refused(rig.calls.analyze("order"), "unavailable") == transcribed()
     monkeypatch.setattr(views, "_has_duckdb", lambda: False)
     assert "DuckDB" in (await rig.calls.suggestions("order"))["missing"]
     assert "DuckDB" in await refused(rig.calls.set_auto("order", True), "conflict")

@@ -143,7 +143,11 @@ def test_changing_a_schedule_retains_its_pause_and_its_webhook_url(tenant: Tenan
         write({"schedules/hook.json": {"workflow": "order", "when": {"hook": True}, "priority": 7}})
         assert run(tenant, "apply") == {"schedule hook": "applied"}
         after = client.schedules.get("hook")
-    assert (after.definition["priority"], after.address, after.paused) == (7, before.address, before.paused)
+    assert (after.definition["priority"], after.webhook_url, after.paused) == (
+        7,
+        before.webhook_url,
+        before.paused,
+    )
 
 
 def test_a_webhook_file_is_applied_with_the_defaults_of_webhooks(tenant: Tenant) -> None:

@@ -154,8 +154,8 @@ def test_both_clients_have_the_same_methods() -> None:
     from thaiyyal.client import SyncCalendars, SyncSchedules
 
     for calls, blocking in ((ScheduleCalls, SyncSchedules), (CalendarCalls, SyncCalendars)):
-        names = {name for name in vars(calls) if not name.startswith("_")}
-        assert names == {name for name in vars(blocking) if not name.startswith("_")}
+        names = {name for name in dir(calls) if not name.startswith("_")}
+        assert names == {name for name in dir(blocking) if not name.startswith("_")}
 
 
 async def test_all_calendars_are_listed_however_long_they_are(office: ScheduleServer) -> None:

@@ -183,7 +183,7 @@ async def test_a_refused_batch_fails_only_the_message_that_caused_it(server, bus
         assert sorted(each["offset"] for each in results) == list(range(29))
         async with read(bus, topic) as source:
             assert sorted(int(each.value["key"]) for each in await source.take(29)) == list(range(29))
-            assert not source.lag
+            assert not source.behind
 
 
 async def test_tombstones_and_non_json_messages_block_nothing(server, bus, topic):
@@ -191,7 +191,7 @@ async def test_tombstones_and_non_json_messages_block_nothing(server, bus, topic
     await run_step(publish, connection=bus, topic=topic, key="gone", value=None)
     server.send(topic, [b"1"], headers=[(b"\xff", b"1")])
     async with read(bus, topic, format="json") as source, read(bus, topic, tombstones=False) as other:
-        found = [(each.value["format"], each.lag) for each in await source.take(4)]
+        found = [(each.value["format"], each.behind) for each in await source.take(4)]
         assert found == [("text", 3), ("bytes", 2), ("none", 1), ("json", 0)]
         assert await values(other, 3) == ["{", b"\xff", 1]
 
@@ -222,7 +222,7 @@ async def test_only_committed_transactions_are_read_including_one_open_at_the_st
     for position in positions:
         async with read(bus, topic, position=position) as source, asyncio.timeout(30):
             assert await values(source, 1) == ["committed"]
-            await until(lambda: not source.lag and source.position.startswith("4@"))
+            await until(lambda: not source.behind and source.position.startswith("4@"))
 
 
 async def test_an_unavailable_position_is_reported_and_skipped_only_on_request(server, admin, bus, topic):

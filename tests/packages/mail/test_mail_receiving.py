@@ -79,7 +79,7 @@ async def test_each_mail_comes_once_whenever_the_trigger_is_stopped(mails, deliv
         (c,) = await third.take()
         deliver("d")
         (d,) = await third.take()
-    assert (subjects([a, b, c, d]), a.lag) == ([*"abcd"], 2)
+    assert (subjects([a, b, c, d]), a.behind) == ([*"abcd"], 2)
 
 
 async def test_a_renumbered_folder_stops_the_trigger(mails, deliver, person, folder, imap):

@@ -117,12 +117,12 @@ async def test_a_backup_under_load_restores_every_acknowledged_execution(
     assert restored.returncode == 0, restored.stderr
     with node(tmp_path / "new") as new:
         new.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
-        await check_results(new.webhook_url, expected)
+        await check_results(new.address, expected)
         async with login.session() as session:
             some_id, factor = next(iter(expected.items()))
             body = {"workflow": SLOW if factor % BATCH == 0 else WORKFLOW, "inputs": {"factor": factor}}
             headers = {"Idempotency-Key": f"k{factor}"}
-            async with session.post(new.webhook_url + "/v1/executions", json=body, headers=headers) as answer:
+            async with session.post(new.address + "/v1/executions", json=body, headers=headers) as answer:
                 assert (await answer.json())["id"] == some_id, "a repeated start is the same execution"
         assert new.stop() == 0
     ids = {(tmp_path / name / "raft" / "node_id").read_text() for name in ("old", "new")}

@@ -103,9 +103,9 @@ async def test_an_older_backup_with_the_newest_keys_decrypts_all_but_erased_subj
         assert secret not in unpacked(first) + unpacked(second)
     assert not any(secret in unpacked(second_keys, KEY_FILE_MAGIC) for secret in of_ann)
 
-    assert f"--keys {second_keys}" in restore(first, "--check").stderr
+    assert f"--keys {second_keys}" in restore(first, "--dry-run").stderr
     first_keys.unlink()
-    assert restore(first, "--check").stderr == transcribed()
+    assert restore(first, "--dry-run").stderr == transcribed()
     restored = restore(first, "--keys", second_keys, "--data-dir", new)
     assert restored.stdout.splitlines()[2] == transcribed(2)
     assert restored.stderr == transcribed()

@@ -101,7 +101,7 @@ class CommandGenerator:
     def about_members(self) -> c.Command:
         name, other, on = self.name(), self.name(), self.one(True, False)
         trust = self.machine.state.membership.trust
-        now, level = self.machine.now, self.one(1, 2, 3, 3)
+        now, level = self.machine.now, self.one(1, 19, 20, 20)
         member = ClusterMember(name, "h:1", "h:2", "worker", "1", 1, None, {}, key=b"k", level=level)
         return self.one(
             c.CreateToken(other.encode(), "any", now + 50.0, self.one(1, 2), ""),

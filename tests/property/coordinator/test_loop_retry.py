@@ -122,7 +122,7 @@ class Sink:
         self.acts_before = acts_before  # actions before the feature level is raised
         self.is_upgraded = acts_before > 0
         self.may_lose_progress = self.is_upgraded or kept_bytes <= ITEMS
-        self.machine.do(c.RaiseLevel(2 if acts_before else LEVEL))
+        self.machine.do(c.RaiseLevel(1 if acts_before else LEVEL))
         self.limits = Limits(loop_results_bytes_max=kept_bytes)
         self.machine.do(c.Configure(self.limits))
         self.done: dict[SegmentPath, str] = {}  # completed writes and their keys

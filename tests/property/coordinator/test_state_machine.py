@@ -106,7 +106,7 @@ class Driver:
 
     def __init__(self, plan, script: bytes) -> None:
         self.script = list(script)
-        level = [1, 2, LEVEL, LEVEL][self.byte(4)]
+        level = [1, 19, LEVEL, LEVEL][self.byte(4)]
         if level < LEVEL:  # older levels reject multiple approvers
             plan = replace(plan, deciders={})
         self.plan = plan

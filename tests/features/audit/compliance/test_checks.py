@@ -40,7 +40,7 @@ from node.features.audit.storage.segments import AuditSegment
 from node.features.audit.streams.state import AuditStreamSpec, PutStream
 from tests.features.privacy.erasure.rig import MovedClock
 from tests.transcripts import transcribed
-from tests.unit.coordinator.rig import running
+from tests.unit.coordinator.rig import raise_level, running
 
 MANUAL = Path(__file__).resolve().parents[4] / "docs/reference/compliance-checks.md"
 
@@ -231,6 +231,7 @@ async def leader(tmp_path):
     async with running(
         tmp_path, {}, level=LEVEL, settings=Settings(audit_keep_s=1000 * 86_400), clock=MovedClock()
     ) as rig:
+        await raise_level(rig.engine, LEVEL)  # This adds a member.
         yield rig.engine
 
 

@@ -10,6 +10,7 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import LEVEL_0_24
 
 NOTES_MAX: Final = 1_000
 
@@ -27,7 +28,7 @@ NOTES: Final = Table("notes", "tenant TEXT, name TEXT, row BLOB", Rows[tuple[str
 class PutNote(Command, frozen=True, tag=1000):
     """The Raft command that creates or replaces a note."""
 
-    feature_level = 4
+    feature_level = LEVEL_0_24
     tenant: str
     name: str
     text: bytes

@@ -171,6 +171,6 @@ def test_a_combined_execution_can_be_inspected_and_replayed_once_it_has_started(
     assert "still combining starts" in tenant.cli("debug", "inspect", first.id).stderr
     order(client, "pairs", start_at=datetime.now(UTC) + timedelta(seconds=0.3))
     client.wait(first.id)
-    for command in ("debug", "inspect", "--at", "1"), ("replay",):
+    for command in ("debug", "inspect", "--at", "1"), ("debug", "replay"):
         done = tenant.cli(*command, first.id)
         assert done.returncode == 0, done.stdout + done.stderr

@@ -170,7 +170,7 @@ async def test_an_analysis_right_after_a_new_version_drops_the_suggestion_that_w
     await rig.art.register_workflow(order(7), workflow_id="order")
     with pytest.raises(Conflict):
         await rig.find()
-    assert (await rig.calls.look("order"))["suggestions"] == []
+    assert (await rig.calls.analyze("order"))["suggestions"] == []
     assert (rig.outcomes, rig.book.trying) == ([(1, "stopped")], None)
 
 

@@ -142,8 +142,8 @@ async def test_a_release_counts_earlier_failures_against_the_version_in_which_th
     old, repaired = [
         await read_baseline(leader, "w", leader.state.workflows["w"][number]) for number in (1, 2)
     ]
-    assert (old.dead_letters, old.analyzed, old.running) == (3, 3, 0)
-    assert (repaired.good, repaired.analyzed, repaired.running) == (1, 1, 0)
+    assert (old.dead_letters, old.judged, old.under_way) == (3, 3, 0)
+    assert (repaired.good, repaired.judged, repaired.under_way) == (1, 1, 0)
 
 
 async def running_for_ever(node, client, count: int) -> None:

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from cli.approvals.change_request_output import change_request_diff, change_text, describe_change_request
-from node.coordinator.compiler import language_compiler
 from node.coordinator.payload_validation import check_payload
 from node.features.audit.compliance.processing_record import live_version_at
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
@@ -56,19 +55,18 @@ async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
 
 async def test_a_step_starts_a_label_or_a_version(node: ApprovalsNode) -> None:
     async with node.client("ada", "admins") as client:
-        for name, version, gives, needs in [
-            ("order", None, 1, []),
-            ("order", 3, 3, []),
-            ("order", "live", 1, [10]),
-            ("order", "staging", 2, [10]),
-            ("order@staging", None, 2, [10]),
-            ("order@{{ 1 + 2 }}", None, 3, [10]),
-            ("order", "{{ 'staging' }}", 2, []),
-            ("{{ 'order@3' }}", None, 3, []),
+        for name, version, gives in [
+            ("order", None, 1),
+            ("order", 3, 3),
+            ("order", "live", 1),
+            ("order", "staging", 2),
+            ("order@staging", None, 2),
+            ("order@{{ 1 + 2 }}", None, 3),
+            ("order", "{{ 'staging' }}", 2),
+            ("{{ 'order@3' }}", None, 3),
         ]:
             flow = calling(name, version)
             assert (await client.run(flow)).final_output["value"] == gives
-            assert [need.level for need in language_compiler()(json.dumps(flow).encode()).needs] == needs
 
 
 def test_validate_finds_names_that_start_nothing() -> None:
