@@ -65,13 +65,15 @@ class CommandGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a subcommand's name, and suggest the closest one for a typo."""
+        """Resolve a subcommand's name, and suggest the same name in another group, or the closest one for a typo."""
         name = args[0]
         if self.get_command(ctx, name) is None and not name.startswith("-") and not ctx.resilient_parsing:
             import difflib
 
-            near = difflib.get_close_matches(name, self.list_commands(ctx), n=1)
-            suggestion = f" Did you mean {self._path_of(near[0])!r}?" if near else ""
+            parents = sorted(_parent_of(each) for each in _sources().get(name, ()))
+            near = difflib.get_close_matches(name, self.list_commands(ctx), n=1, cutoff=0.7)
+            meant = [f"{parent} {name}".strip() for parent in parents] or list(map(self._path_of, near))
+            suggestion = f" Did you mean {' or '.join(map(repr, meant))}?" if meant else ""
             raise click.UsageError(f"No such command {name!r}.{suggestion}", ctx)
         return super().resolve_command(ctx, args)
 

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from node.errors import ThaiyyalError
 from node.language.messages import StepError
-from node.schema.feature_levels import LEVEL_0_24, SERVED_LEVEL_MIN
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_24, SERVED_LEVEL_MIN
 from node.system.beat import next_beat
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import (
@@ -363,6 +363,12 @@ class WorkerAgent:
             return
         self.cluster_level = max(lead.level, self.cluster_level)
         is_new_leader = (lead.leader_id, lead.term) != (self.leader_id, self.term)
+        if is_new_leader and LEVEL_0_1 < lead.level < SERVED_LEVEL_MIN:
+            log.warning(
+                "the cluster has not finished its upgrade to the last release: upgrade or remove the members that "
+                "`thaiyyal-node status` names",
+                extra={"event": "cluster.level_too_old", "feature_level": lead.level},
+            )
         self.term, self.leader_id = lead.term, peer
         if is_new_leader:
             self._retract_returns(

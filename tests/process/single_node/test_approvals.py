@@ -124,12 +124,6 @@ def reason(client: SyncClient, id: str) -> dict[str, Any] | None:
     return next((each for each in client.why(id)["reasons"] if each["code"] == "signal"), None)
 
 
-def test_a_new_cluster_has_its_feature_level_before_anything_runs_on_it(cluster: Cluster) -> None:
-    """If a step started waiting before the feature level was raised, its computed approvers would not be enforced."""
-    events = [event.get("event") for event in cluster.nodes["v0"].events()]
-    assert events.index("cluster.level_raised") < events.index("node.ready")
-
-
 @pytest.mark.parametrize("way", [by_api, by_client, by_command])
 def test_nobody_approves_under_another_login(
     cluster: Cluster, tokens: dict[str, ApiToken], way: SignalSender

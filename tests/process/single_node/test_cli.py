@@ -72,7 +72,7 @@ def test_suggested_commands_work_when_copied_from_an_80_column_terminal(
         (["why", failed], f"executions retry {failed}"),
         (["access", "tokens", "create", "a token for a program with a rather long name"], "access revoke"),
         (["cluster", "tokens", "create", "--note", "x" * 70], "cluster tokens delete"),
-        (["cluster", "backup", str(folder / "the copy")], "cluster", "restore"),
+        (["cluster", "backup", str(folder / "the copy")], "cluster restore"),
     ]
     path = f"{Path(COMMAND).parent}:{os.environ['PATH']}"
     for arguments, expected in shown:

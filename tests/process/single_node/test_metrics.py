@@ -64,6 +64,10 @@ def _exported(cluster: Cluster, parse: Any, accept: str) -> dict[str, set[str]]:
     return found
 
 
+AFTER_A_FAILURE = {"thaiyyal_service_failing", "thaiyyal_service_failures_total"}
+"""These metrics have no series in a healthy cluster. tests/features/test_fault_containment.py checks them."""
+
+
 def test_a_cluster_exports_every_metric_that_docs_alerts_and_dashboards_use(
     tmp_path: Path,
 ) -> None:
@@ -85,14 +89,14 @@ def test_a_cluster_exports_every_metric_that_docs_alerts_and_dashboards_use(
             client.register_workflow(FAILS, workflow_id="fails")
             client.analytics.put_slo("fails", share=0.99)
             client.cost.put_budget("default", "month", 1000)
-        names = {metric.exported for metric in EVERY}
+        names = {metric.exported for metric in EVERY} - AFTER_A_FAILURE
 
         def all_there() -> bool:
             assert names - exported(cluster).keys() == set()
             return True
 
         eventually(all_there, what="every metric of the table")
-        known = exported(cluster)
+        known = exported(cluster) | {name: {"service"} for name in AFTER_A_FAILURE}
     ours = {re.sub(r"_(count|created)$", "", name) for name in known if name.startswith("thaiyyal_")}
     assert ours <= {name for metric in EVERY for name in (metric.exported, metric.name, f"{metric.name}_sum")}
     known = {

@@ -176,7 +176,12 @@ class World:
         log = SimLog(self, epoch, engine)
         log.open()
         check_invariants(engine.replica.state)
-        await engine.wait_leading()
+        while not engine.is_leading and not self.crash_wanted.is_set():  # It first commits its feature level.
+            await asyncio.sleep(0.001)
+        if not engine.is_leading:
+            log.die()
+            await engine.close()
+            return
         workers = [self.new_worker(epoch, engine, f"w{number}") for number in range(2)]
         for worker in workers:
             engine.leader.roster.attach(worker.id, worker, capacity=3)

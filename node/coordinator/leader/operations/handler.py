@@ -40,7 +40,7 @@ from node.coordinator.operations import (
 )
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.interventions import as_intervention
+from node.coordinator.run.commands.interventions import Intervene
 from node.coordinator.run.commands.resolutions import in_doubt_key, not_in_doubt_text
 from node.coordinator.run.interventions.operation_rules import (
     cannot_skip,
@@ -365,7 +365,7 @@ class OperationHandler:
     # ---- Skip ----------------------------------------------------------------------------------------------
 
     def _as_skip(self, command: c.SkipStep | c.Revive, operation: SkipOperation) -> c.Command:
-        return as_intervention(command, f"step {operation.step}", self._replica.state.level)
+        return Intervene(command, f"step {operation.step}")
 
     async def _skip(
         self, id: str, operation: SkipOperation, key: str, check: ResendCheck | None

@@ -65,11 +65,6 @@ class Intervene(Command, frozen=True, tag=485):
         return description._replace(action="skipStep") if isinstance(self.command, Revive) else description
 
 
-def as_intervention(command: Wrapped, about: str, level: int) -> Command:
-    """Return the command to propose for an intervention at this cluster feature level."""
-    return Intervene(command, about) if level >= Intervene.feature_level else command
-
-
 def intervention_kind(record: AuditRecord) -> InterventionKind | None:
     """Return the kind of intervention that an audit record shows, or None if it shows none."""
     if record.action == "continueExecution" and not record.about.endswith(("with an input", "…")):

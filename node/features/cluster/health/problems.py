@@ -74,7 +74,9 @@ def member_health(
     """Return a member's health. `report` is a string if the member did not report, and then says why."""
     seen = [] if view is None else list(_observed_problems(view, now))
     if isinstance(report, str):
-        advice = "Check its log and its cluster port. Nodes of release 0.23 do not report their health."
+        advice = (
+            "Nodes of release 0.23 cannot report their health. For any other, check its log and cluster port."
+        )
         unchecked = MemberProblem("unchecked", "warn", f"it did not report its health: {report}", advice)
         return MemberHealth(node_id, None, None, [unchecked, *seen])
     problems = [*_disk_problems(report), *map(_failure_problem, report.failures), *seen]

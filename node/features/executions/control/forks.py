@@ -36,7 +36,7 @@ from node.coordinator.leader.versions.definition_checks import (
 )
 from node.coordinator.operations import ForkOperation, ForkPreview
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.interventions import CHANGED, as_intervention
+from node.coordinator.run.commands.interventions import CHANGED, Intervene
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
 from node.coordinator.run.recordings.recorded_events import InheritedValues
@@ -165,7 +165,7 @@ async def _create(coordinator: Coordinator, id: str, operation: ForkOperation, k
         about = (
             f"{CHANGED}{', '.join(operation.changes)}: execution {id}, {command.audit_description().about}"
         )
-        proposed = as_intervention(command, about, coordinator.state.level)
+        proposed = Intervene(command, about)
     answer: StartAccepted = await coordinator.commands.propose(proposed, size=size, first=first)
     if answer.execution is not None:
         return coordinator.executions.view(answer.execution)
