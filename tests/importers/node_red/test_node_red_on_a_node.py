@@ -34,7 +34,7 @@ FLOW = [
 
 def test_one_workflow_sums_the_messages_of_another_and_a_webhook_returns_the_sum(user, tmp_path):  # noqa: F811
     (tmp_path / "flow.json").write_text(json.dumps(FLOW))
-    user.command(f"import {tmp_path}/flow.json --output {tmp_path}")
+    user.command(f"workflows import {tmp_path}/flow.json --output {tmp_path}")
     for package in ("javascript", "jsonata", "mqtt"):
         user.add(package)
     with Mosquitto() as broker:

@@ -143,7 +143,9 @@ def test_a_command_waits_until_its_change_request_is_approved(office: Office) ->
     office.write_payout("2")
     with office.begun("art", "workflows register payout.json --wait") as waiting:
         request = pending_request_id(waiting)
-        assert re.search(rf"{request}\tart\b.*\bpayout\b.*\b1\b", office.types("fay", "decisions", "v1").out)
+        assert re.search(
+            rf"{request}\tart\b.*\bpayout\b.*\b1\b", office.types("fay", "approvals list", "v1").out
+        )
         assert office.types("fay", f"approvals approve {request}", "v2").err.replace(
             request, "<request>"
         ) == transcribed("<request>")
@@ -199,7 +201,7 @@ def test_an_approval_is_decided_by_two_of_its_approvers(office: Office) -> None:
     with office.cluster.client() as client:
         id = client.start({"language": 2, "nodes": [step]}).id
         eventually(lambda: client.get(id).status == "waiting", what="the approval")
-        assert office.types("ann", "decisions").out.startswith(f"{id}/boss\t")
+        assert office.types("ann", "approvals list").out.startswith(f"{id}/boss\t")
         agree = f"approvals approve {id}/boss"
         assert office.types("eve", agree).status == 4
         assert office.types("ann", agree, "v0").err == transcribed()
