@@ -344,6 +344,7 @@ def test_schemathesis_finds_no_response_that_violates_the_openapi_document(
         r"--exclude-path-regex=/(\{id\}/events|changes|logs/live)$",
         "--generation-database=none",  # The database would never be read.
         "--request-timeout=120",  # Installing an integration can take longer than the default of 10 s.
+        "--max-response-time=120",
         "--seed=1",
         "--no-color",
         "--warnings=off",
