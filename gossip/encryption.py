@@ -16,9 +16,9 @@ and matches acks by sequence number.
 from __future__ import annotations
 
 import hashlib
-from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 
+from cachetools import LRUCache
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -104,7 +104,7 @@ class Keyring:
 class PacketCipher:
     """Encrypts and decrypts one process's packets. Not thread-safe. Two instances must never share a `session`."""
 
-    __slots__ = ("_cluster", "_cluster_hint", "_counter", "_keyring", "_session", "_sessions", "sessions_max")
+    __slots__ = ("_cluster", "_cluster_hint", "_counter", "_keyring", "_session", "_sessions")
 
     def __init__(
         self, keyring: Keyring, cluster_id: str, *, session: bytes, sessions_max: int = 32_768
@@ -121,8 +121,7 @@ class PacketCipher:
         self._cluster_hint = hashlib.sha256(b"thaiyyal gossip cluster\0" + self._cluster).digest()[:4]
         self._session = session
         self._counter = 0
-        self._sessions: OrderedDict[bytes, _ReplayWindow] = OrderedDict()
-        self.sessions_max = sessions_max
+        self._sessions: LRUCache[bytes, _ReplayWindow] = LRUCache(sessions_max)
 
     def encrypt(self, plain: bytes) -> bytes:
         """Encrypt `plain` into a packet that is `OVERHEAD_BYTES` longer. Raises `CounterExhausted`."""
@@ -162,11 +161,7 @@ class PacketCipher:
     def _passes_replay_check(self, session: bytes, counter: int) -> bool:
         window = self._sessions.get(session)
         if window is None:
-            if len(self._sessions) >= self.sessions_max:
-                self._sessions.popitem(last=False)
             window = self._sessions[session] = _ReplayWindow()
-        else:
-            self._sessions.move_to_end(session)
         return window.admit(counter)
 
 

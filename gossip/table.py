@@ -280,21 +280,3 @@ class MemberTable:
 def _row_digest(member: Member) -> int:
     text = f"{member.node_id}\0{member.state:d}\0{member.incarnation}\0{member.version}\0{member.instance}"
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "big")
-
-
-def diagram() -> str:
-    """Render `TRANSITIONS` as a Mermaid state diagram."""
-    lines = ["stateDiagram-v2", "    [*] --> unknown"]
-    for (current, claimed), rule in TRANSITIONS.items():
-        if rule.when is IncarnationCondition.NEVER:
-            continue
-        events = " + ".join(change.value for change in rule.changes) or "silent"
-        lines.append(
-            f"    {current.name.lower()} --> {claimed.name.lower()} : "
-            f"{claimed.name.lower()}(i), {rule.when.value} / {events}"
-        )
-    lines += [
-        "    dead --> unknown : tombstone_s / forgotten",
-        "    left --> unknown : tombstone_s / forgotten",
-    ]
-    return "\n".join(lines)

@@ -20,9 +20,7 @@ from node.language.v2.expressions.grammar import CompiledExpression, compile_exp
 from node.language.v2.facts import facts_in
 from node.language.v2.lint.markup import markup_templates
 from node.language.v2.steps.code import is_code_step
-from node.schema.feature_levels import (
-    LEVEL_0_24,
-)
+from node.schema.feature_levels import LEVEL_0_24
 
 FUNCTION_LEVELS: Final = dict.fromkeys(FUNCTIONS_ADDED_IN_0_24, LEVEL_0_24)
 """The feature level that each newer expression function needs."""
@@ -39,66 +37,43 @@ class FeatureRequirement:
 
 def feature_requirements_of(definition: Definition, control: ControlPlan) -> tuple[FeatureRequirement, ...]:
     """Return the definition's features that require a minimum cluster feature level."""
+    return tuple(FeatureRequirement(LEVEL_0_24, *each) for each in _new_syntax(definition, control))
+
+
+def _new_syntax(definition: Definition, control: ControlPlan) -> Iterator[tuple[str, str]]:
+    """Yield the path and a description of each part of the definition that the last release does not know."""
     places = {step.id: f"nodes[{step.index}]" for step in definition.steps}
-    needs = [
-        FeatureRequirement(
-            LEVEL_0_24, f"{places[step.id]}.policy.resources", "a deployed step has `resources`"
-        )
-        for step in definition.steps
-        if step.policy is not None and step.policy.resources is not None and definition.package_of(step)
-    ]
-    policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}
-    policies |= {f"{places[step.id]}.policy": step.policy for step in definition.steps if step.policy}
-    needs += [
-        FeatureRequirement(
-            LEVEL_0_24,
-            f"{places[control.step_ids[step]]}.data.scope",
-            f"a step of type `{control.step_types[step]}` has `scope`",
-        )
-        for step, scope in control.key_scopes.items()
-        if scope
-    ]
-    needs += [
-        FeatureRequirement(FUNCTION_LEVELS[name], place, f"an expression calls `{name}`")
-        for place, expression in _expressions_in(definition, places, policies)
-        for name in sorted(FUNCTION_LEVELS.keys() & {call.name for call in expression.calls})
-    ]
-    needs += [
-        FeatureRequirement(LEVEL_0_24, path, "a template inserts a value into markup")
-        for step in definition.steps
-        if definition.language_version > 1 and definition.parameters_of(step)
-        for path, _, _ in markup_templates(definition, step)
-    ]
-    needs += [
-        FeatureRequirement(LEVEL_0_24, f"edges[{index}].sourceHandle", "an edge starts at the port `always`")
-        for index, edge in enumerate(definition.edges)
-        if edge.is_always
-    ]
-    needs += [
-        FeatureRequirement(LEVEL_0_24, f"{places[step.id]}.data.shared", "a step has `shared`")
-        for step in definition.steps
-        if step.type in ("accumulator", "counter")
-        and definition.language_version > 1
-        and "shared" in (step.raw or {})
-    ]
-    needs += [
-        FeatureRequirement(
-            LEVEL_0_24,
-            f"{places[step.id]}.data.version",
-            "its function was deployed with release 0.24 or later",
-        )
-        for step in definition.steps
-        if is_code_step(step, definition.language_version) and "version" in (step.raw or {})
-    ]
-    return tuple(needs)
+    for step in definition.steps:
+        if step.policy is not None and step.policy.resources is not None and definition.package_of(step):
+            yield f"{places[step.id]}.policy.resources", "a deployed step has `resources`"
+    for index, scope in control.key_scopes.items():
+        if scope:
+            place = places[control.step_ids[index]]
+            yield f"{place}.data.scope", f"a step of type `{control.step_types[index]}` has `scope`"
+    for index, edge in enumerate(definition.edges):
+        if edge.is_always:
+            yield f"edges[{index}].sourceHandle", "an edge starts at the port `always`"
+    if definition.language_version < 2:
+        return
+    for place, expression in _expressions_in(definition, places):
+        for name in sorted(FUNCTION_LEVELS.keys() & {call.name for call in expression.calls}):
+            yield place, f"an expression calls `{name}`"
+    for step in definition.steps:
+        if definition.parameters_of(step):
+            for path, _, _ in markup_templates(definition, step):
+                yield path, "a template inserts a value into markup"
+        if step.type in ("accumulator", "counter") and "shared" in (step.raw or {}):
+            yield f"{places[step.id]}.data.shared", "a step has `shared`"
+        if is_code_step(step) and "version" in (step.raw or {}):
+            yield f"{places[step.id]}.data.version", "its function was deployed with release 0.24 or later"
 
 
 def _expressions_in(
-    definition: Definition, places: dict[str, str], policies: dict[str, StepPolicy | WorkflowPolicy]
+    definition: Definition, places: dict[str, str]
 ) -> Iterator[tuple[str, CompiledExpression]]:
     """Yield the expressions of a definition's steps, policy keys, data subjects and facts, with their paths."""
-    if definition.language_version < 2:
-        return
+    policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}
+    policies |= {f"{places[step.id]}.policy": step.policy for step in definition.steps if step.policy}
     for step in definition.steps:
         yield from ((f"{places[step.id]}.data", each) for each in getattr(step.data, "expressions", ()))
         for text in definition.classification.item_subjects.get(step.id, ()):

@@ -29,11 +29,7 @@ from node.features.debugging.recordings.ledger_builder import ledger_of
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
-from node.supervision.framing import (
-    FrameSplitter,
-    encode_frame,
-    read_frame,
-)
+from node.supervision.framing import FrameSplitter, encode_frame, read_frame
 
 _FRAMES_MAX: Final = 4000  # tracing an expression needs several times the frames of evaluating it
 _PIECE_BYTES: Final = 256 * 1024

@@ -30,12 +30,8 @@ from node.features.graphql.resolver.messages import (
     SubscriptionSpec,
     ToProcess,
 )
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    HelperProcess,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import HelperProcess
 from node.supervision.job_limit import JobLimit
 
 log = logging.getLogger(__name__)

@@ -13,12 +13,8 @@ import msgspec
 from node.cluster.background import BackgroundService, NodeContext
 from node.errors import TooLarge, Unavailable
 from node.features.importers.messages import ImportJob, ImportResponse
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    temporary_helper,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import temporary_helper
 from node.supervision.job_limit import JobLimit
 
 processes_max: Final = 2

@@ -11,11 +11,7 @@ import msgspec
 from node.features.importers.converters.pipeline import import_source
 from node.features.importers.converters.report import NotImportable
 from node.features.importers.messages import ImportJob, ImportResponse
-from node.supervision.framing import (
-    read_from_node,
-    report_ready,
-    write_to_node,
-)
+from node.supervision.framing import read_from_node, report_ready, write_to_node
 from thaiyyal.host.limits import confine
 
 memory_bytes_max: Final = 2 * 1024**3

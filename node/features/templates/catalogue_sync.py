@@ -44,12 +44,8 @@ from node.features.templates.queries import (
 )
 from node.features.templates.state import Catalogue, CatalogueSource, Kind, StoredEdition
 from node.features.templates.storage import PackageFile, read_stored_file, store_file
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    temporary_helper,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import temporary_helper
 
 log = logging.getLogger(__name__)
 

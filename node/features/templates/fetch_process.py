@@ -52,11 +52,7 @@ from node.features.templates.messages import (
 )
 from node.features.templates.signature import verify_index_signature
 from node.features.templates.state import Kind
-from node.supervision.framing import (
-    read_from_node,
-    report_ready,
-    write_to_node,
-)
+from node.supervision.framing import read_from_node, report_ready, write_to_node
 from thaiyyal.host.limits import confine
 
 memory_bytes_max: Final = 2 * 1024**3

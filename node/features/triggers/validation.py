@@ -10,12 +10,7 @@ from node.api.requests.bodies import encode_json_value, read_json_object
 from node.api.responses.problems import invalid_value
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.coordinator.feature_requirements import FUNCTION_LEVELS
-from node.features.triggers.definition import (
-    INPUTS_BYTES_MAX,
-    ScheduleBody,
-    encode,
-    with_interval_start,
-)
+from node.features.triggers.definition import INPUTS_BYTES_MAX, ScheduleBody, encode, with_interval_start
 from node.features.triggers.deliveries.verification import check_secrets
 from node.features.triggers.queries import read_definition
 from node.features.triggers.run_requests import check_input_templates

@@ -296,7 +296,7 @@ class _Loader:
             self._step_types = {**self._step_types, **step_types_of(package)}
         if TEST_RUN_KEY in tree:
             self._step_types = {**self._step_types, **TEST_RUN_TYPES}
-        language_version = self._level(tree.get("language"))
+        language_version = self._language_version(tree.get("language"))
         if language_version == 2:
             return self._load_v2(tree, packages)
         if language_version is None:
@@ -393,7 +393,7 @@ class _Loader:
             raise LoadError(f"{first.path}: {first.message}", self._problems[:problems_max])
 
     @staticmethod
-    def _level(value: Any) -> int | None:
+    def _language_version(value: Any) -> int | None:
         """Return the declared language version, or None if the declaration is invalid."""
         if value is None:
             return 1

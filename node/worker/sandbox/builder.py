@@ -12,9 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final
 
-from node.supervision.helper_process import (
-    run_to_exit,
-)
+from node.supervision.helper_process import run_to_exit
 from node.system.descriptors import open_memory
 from node.worker.sandbox import view
 from node.worker.sandbox.folders import WritableFolders, fixed_part

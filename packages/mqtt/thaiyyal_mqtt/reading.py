@@ -18,14 +18,7 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import Rounds, not_acknowledged
-from thaiyyal_kit.messages import (
-    KEY_HEADER,
-    Format,
-    identity,
-    json_text_of,
-    read_body,
-    text_or_bytes,
-)
+from thaiyyal_kit.messages import KEY_HEADER, Format, identity, json_text_of, read_body, text_or_bytes
 from thaiyyal_mqtt.connection import Mqtt, checked_text
 from thaiyyal_mqtt.link import Broken, Link
 from thaiyyal_mqtt.overflow import OverflowDetector

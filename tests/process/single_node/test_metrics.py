@@ -65,7 +65,7 @@ def _exported(cluster: Cluster, parse: Any, accept: str) -> dict[str, set[str]]:
 
 
 AFTER_A_FAILURE = {"thaiyyal_service_failing", "thaiyyal_service_failures_total"}
-"""These metrics have no series in a healthy cluster. tests/features/test_fault_containment.py checks them."""
+"""The metrics of failures have no series in a healthy cluster. tests/features/test_fault_containment.py checks them."""
 
 
 def test_a_cluster_exports_every_metric_that_docs_alerts_and_dashboards_use(

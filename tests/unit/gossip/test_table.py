@@ -15,13 +15,30 @@ from gossip.table import (
     MemberSnapshot,
     MemberTable,
     SharedMemberRows,
-    diagram,
     is_newer_description,
     supersedes,
 )
 from tests.unit.gossip.builders import node, row
 
 A, S, D, L = State.ALIVE, State.SUSPECT, State.DEAD, State.LEFT
+
+
+def diagram() -> str:
+    """Render `TRANSITIONS` as a Mermaid state diagram."""
+    lines = ["stateDiagram-v2", "    [*] --> unknown"]
+    for (current, claimed), rule in TRANSITIONS.items():
+        if rule.when is IncarnationCondition.NEVER:
+            continue
+        events = " + ".join(change.value for change in rule.changes) or "silent"
+        lines.append(
+            f"    {current.name.lower()} --> {claimed.name.lower()} : "
+            f"{claimed.name.lower()}(i), {rule.when.value} / {events}"
+        )
+    lines += [
+        "    dead --> unknown : tombstone_s / forgotten",
+        "    left --> unknown : tombstone_s / forgotten",
+    ]
+    return "\n".join(lines)
 
 
 def test_the_table_of_transitions_is_total() -> None:
@@ -67,7 +84,7 @@ def test_the_diagram_shows_every_transition_that_can_happen() -> None:
 
 def test_the_documented_diagram_matches_the_transition_table() -> None:
     text = (Path(__file__).parents[3] / "docs/internals/gossip.md").read_text(encoding="utf-8")
-    assert diagram() in text, "replace it with what gossip.table.diagram() returns"
+    assert diagram() in text, "replace it with what diagram() returns"
 
 
 def test_counts_and_digest_follow_every_change() -> None:

@@ -36,9 +36,7 @@ from node.coordinator.state.old_levels import level_1
 from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import SegmentResult
-from node.schema.feature_levels import (
-    LEVEL_0_22,
-)
+from node.schema.feature_levels import LEVEL_0_22
 
 
 def leave_active(t: Transition, x: Execution, program: Program, attempt: Attempt) -> None:

@@ -43,9 +43,7 @@ from node.language import codec
 from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError, Wait
 from node.language.mocks.sample_steps import ENDS_TEST_RUN
 from node.language.v2.steps.control import error_value
-from node.schema.feature_levels import (
-    LEVEL_0_24,
-)
+from node.schema.feature_levels import LEVEL_0_24
 from thaiyyal._backoff import backoff_s
 
 HANDED_OVER: Final = "handed_over"

@@ -29,11 +29,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import InDoubtWrite, RetainedKey, lost_key, place_key
 from node.coordinator.state.old_levels import level_1, level_19
 from node.language.messages import StepError
-from node.schema.feature_levels import (
-    LEVEL_0_1,
-    LEVEL_0_23,
-    LEVEL_0_24,
-)
+from node.schema.feature_levels import LEVEL_0_1, LEVEL_0_23, LEVEL_0_24
 
 REPEATABLE_S: Final = 23 * 3600
 """How long an in-doubt write stays repeatable. Services retain a key for at least a day after the attempt began."""

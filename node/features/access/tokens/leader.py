@@ -10,10 +10,7 @@ from msgspec.structs import replace
 from node.authorization.caller import Caller, current_caller
 from node.authorization.permissions import ROLES, Permission, permits, role_rank
 from node.coordinator.run import commands as c
-from node.coordinator.state.auth.access import (
-    NO_QUOTA,
-    Quota,
-)
+from node.coordinator.state.auth.access import NO_QUOTA, Quota
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.errors import Forbidden
 from node.features.access.tokens.state import ApiTokensUsed, CreateApiToken, RevokeApiToken

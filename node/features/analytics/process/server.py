@@ -42,12 +42,7 @@ from node.features.analytics.process.messages import (
 from node.features.analytics.process.tables import AnalyticsViews
 from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.parts import TablePart, is_file_intact
-from node.supervision.framing import (
-    node_stream,
-    read_frame,
-    report_ready,
-    write_to_node,
-)
+from node.supervision.framing import node_stream, read_frame, report_ready, write_to_node
 from thaiyyal.host.limits import confine, keep_memory_private
 
 _NICE: Final = 10

@@ -23,14 +23,8 @@ from node.errors import Overloaded, StorageFull, TooLarge, Unavailable
 from node.features.analytics import limits
 from node.features.analytics.process.messages import READER, JobResponse
 from node.features.analytics.store.parts import WORK_FOLDER
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    HelperPool,
-    HelperProcess,
-    SupervisedHelper,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import HelperPool, HelperProcess, SupervisedHelper
 
 log = logging.getLogger(__name__)
 

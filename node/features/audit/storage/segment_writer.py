@@ -23,12 +23,8 @@ from node.features.audit.storage.files import SegmentDrafts, SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.segmenter import Segmenter, SegmenterRequest, SegmenterResponse
 from node.features.audit.storage.segments import BEFORE_ALL, AuditSegment
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    HelperProcess,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import HelperProcess
 
 log = logging.getLogger(__name__)
 

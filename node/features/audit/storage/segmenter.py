@@ -21,11 +21,7 @@ from node.features.audit.storage import index, stubs
 from node.features.audit.storage.index import BLOCK_RECORDS, GZIP, SegmentBlock, SegmentDamaged
 from node.features.audit.storage.merkle import root_of
 from node.features.audit.storage.segments import AuditSegment
-from node.supervision.framing import (
-    read_from_node,
-    report_ready,
-    write_to_node,
-)
+from node.supervision.framing import read_from_node, report_ready, write_to_node
 from thaiyyal.host.limits import keep_memory_private
 
 _COMPRESSION_LEVEL: Final = 3  # 10% larger than zlib level 6, in half the time.

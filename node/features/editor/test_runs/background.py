@@ -29,14 +29,8 @@ from node.features.editor.test_runs.messages import (
 )
 from node.features.editor.test_runs.queries import SourceExecutionValues
 from node.features.editor.test_runs.sample_runs.cluster_run import SampleRunBuilder
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    HelperPool,
-    HelperProcess,
-    SupervisedHelper,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import HelperPool, HelperProcess, SupervisedHelper
 from node.supervision.job_limit import JobLimit
 
 log = logging.getLogger(__name__)

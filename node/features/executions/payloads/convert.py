@@ -19,10 +19,7 @@ from typing import Final, Literal
 
 from node.cluster.payloads.spool_file import KEY_BYTES, SpoolFile
 from node.errors import RequestInvalid, ThaiyyalError
-from node.supervision.helper_process import (
-    module_command,
-    run_to_exit,
-)
+from node.supervision.helper_process import module_command, run_to_exit
 from thaiyyal.contract.rounded_numbers import rounded_numbers
 
 ConversionMode = Literal["to-value", "to-json"]

@@ -47,10 +47,7 @@ from node.features.graphql.resolver.messages import (
 )
 from node.features.graphql.resolver.plan import DocumentCache
 from node.features.graphql.resolver.schema import schema_of
-from node.supervision.framing import (
-    encode_frame,
-    read_frame,
-)
+from node.supervision.framing import encode_frame, read_frame
 from thaiyyal.host.limits import confine, keep_memory_private
 
 threads_max: Final = 96

@@ -25,10 +25,7 @@ from node.cluster.payloads.service import PayloadService
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.resources.packages import Wheel
 from node.errors import StorageFull, ThaiyyalError, Unavailable
-from node.supervision.helper_process import (
-    module_command,
-    run_to_exit,
-)
+from node.supervision.helper_process import module_command, run_to_exit
 
 unpack_s_max: Final = 600.0
 """The time limit for unpacking and compiling one package on one node."""

@@ -36,11 +36,7 @@ from node.features.templates.instantiation.messages import (
 from node.language.errors import WorkflowError
 from node.language.versions.difference import ABSENT, DefinitionChange
 from node.language.versions.layout import as_json
-from node.supervision.framing import (
-    read_from_node,
-    report_ready,
-    write_to_node,
-)
+from node.supervision.framing import read_from_node, report_ready, write_to_node
 from thaiyyal.host.limits import confine
 
 memory_bytes_max: Final = 1024**3

@@ -9,13 +9,8 @@ import msgspec
 
 from node.errors import TooLarge, Unavailable
 from node.features.templates.instantiation.messages import TemplateJob, TemplateJobResult, message_bytes_max
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    HelperProcess,
-    SupervisedHelper,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import HelperProcess, SupervisedHelper
 from node.supervision.job_limit import JobLimit
 
 jobs_max: Final = 16

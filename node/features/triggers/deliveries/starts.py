@@ -15,12 +15,7 @@ from node.api.responses.problems import ApiError
 from node.api.senders.parsing import TooManyFormFields
 from node.authorization.caller import Caller
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.errors import (
-    Conflict,
-    Overloaded,
-    RequestInvalid,
-    ThaiyyalError,
-)
+from node.errors import Conflict, Overloaded, RequestInvalid, ThaiyyalError
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.queries import (
     EventMatch,

@@ -25,11 +25,7 @@ from node.api.requests.bodies import (
 )
 from node.api.requests.idempotency import call_fingerprint
 from node.api.requests.query_parameters import EXACT_INTEGER_MAX, BooleanFlag, Cursor, Limit
-from node.api.requests.workflow_names import (
-    VERSION_QUERY,
-    workflow_id_of,
-    workflow_reference_of,
-)
+from node.api.requests.workflow_names import VERSION_QUERY, workflow_id_of, workflow_reference_of
 from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply

@@ -15,9 +15,7 @@ from node.errors import Overloaded, Unavailable
 from node.features.editor.test_runs import background
 from node.features.editor.test_runs.background import EditorProcessPool, jobs_max, jobs_of_caller_max
 from node.features.editor.test_runs.messages import EditorJob, PreviewResponse, RunOutline, ValuesRequest
-from node.supervision.helper_process import (
-    HelperProcess,
-)
+from node.supervision.helper_process import HelperProcess
 from tests.features.editor.test_runs.builders import build_workflow
 from tests.transcripts import transcribed
 

@@ -72,8 +72,28 @@ def written(bundle):
     return b"".join([each.record + b"".join(p.moves for p in each.parts) for each in bundle.sources.values()])
 
 
+def fields_of_recordings():
+    """Yield each field that can hold strings or bytes, with its entry in `FIELDS`."""
+    waiting, seen = (
+        [visitor.Execution, *visitor._parts(visitor.AnyMove), *visitor._parts(visitor._commands())],
+        set(),
+    )
+    while waiting:
+        kind = waiting.pop()
+        if kind in seen or not visitor._is_struct(kind):
+            continue
+        seen.add(kind)
+        listed = visitor._listed(kind)
+        for name, hint in visitor._hints(kind).items():
+            parts = list(visitor._parts(hint))
+            if name in listed or any(map(visitor._may_hold_user_data, parts)):
+                yield kind, name, listed.get(name)
+            if listed.get(name) is not visitor.FieldContent.KEYS:
+                waiting += parts
+
+
 def test_each_field_of_a_recording_that_has_texts_or_bytes_is_classified():
-    found = {(kind.__name__, name): has for kind, name, has in visitor.fields_of_recordings()}
+    found = {(kind.__name__, name): has for kind, name, has in fields_of_recordings()}
     assert [each for each, has in found.items() if has is None] == [], (
         "add them to node/features/debugging/bundles/format/visitor.py"
     )

@@ -20,7 +20,7 @@ from node.coordinator.run.encoded_values import STARTED
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.state.cost.usage import decode_usage, encode_usage
 from node.coordinator.state.executions.deadletters import letter_id
-from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of, steps_of
 from node.coordinator.state.executions.recordings import RecordingPart, encode_recorded_events
 from node.coordinator.state.executions.retry_state import Finding
@@ -465,23 +465,6 @@ def _mappers(kind: type[Struct]) -> list[tuple[str, Mapper]]:
             content = content or FieldContent.TEXT
             mappers.append((name, _SPECIAL.get(content) or of_leaves(content)))
     return mappers
-
-
-def fields_of_recordings() -> Iterator[tuple[type[Struct], str, FieldContent | None]]:
-    """Yield each field that can hold strings or bytes, with its entry in `FIELDS`."""
-    waiting, seen = [Execution, *_parts(AnyMove), *_parts(_commands())], set()
-    while waiting:
-        kind = waiting.pop()
-        if kind in seen or not _is_struct(kind):
-            continue
-        seen.add(kind)
-        listed = _listed(kind)
-        for name, hint in _hints(kind).items():
-            parts = list(_parts(hint))
-            if name in listed or any(map(_may_hold_user_data, parts)):
-                yield kind, name, listed.get(name)
-            if listed.get(name) is not FieldContent.KEYS:
-                waiting += parts
 
 
 def _commands() -> Any:

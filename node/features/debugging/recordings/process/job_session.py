@@ -14,12 +14,8 @@ from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process import messages as m
 from node.features.debugging.recordings.process.data_provider import JobDataProvider
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    HelperProcess,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import HelperProcess
 
 _MESSAGE_BYTES_MAX: Final = limits.answer_bytes_max + 1024 * 1024
 _COALESCE_BYTES: Final = 16 * 1024

@@ -21,9 +21,7 @@ from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process.data_provider import JobDataProvider, JobResources
 from node.features.debugging.recordings.process.job_session import JobSession
 from node.features.debugging.recordings.process.messages import JobFinished
-from node.supervision.helper_process import (
-    SupervisedHelper,
-)
+from node.supervision.helper_process import SupervisedHelper
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

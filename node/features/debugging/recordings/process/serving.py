@@ -29,11 +29,7 @@ from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process.messages import JobFinished, JobRequest
 from node.features.debugging.recordings.process.reader import PLANS_MAX, ClusterRecordingReader, PlanCache
 from node.features.debugging.recordings.process.timeline_cache import TimelineCache
-from node.supervision.framing import (
-    read_from_node,
-    report_ready,
-    write_to_node,
-)
+from node.supervision.framing import read_from_node, report_ready, write_to_node
 from thaiyyal.host.limits import confine, keep_memory_private
 
 _ASK_FOR_LESS: Final = "request only a part of the value"

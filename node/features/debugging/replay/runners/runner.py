@@ -29,12 +29,8 @@ from node.features.debugging.replay.runners.messages import (
     ReplayRunnerStatus,
 )
 from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict
-from node.supervision.framing import (
-    encode_frame,
-)
-from node.supervision.helper_process import (
-    HelperProcess,
-)
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import HelperProcess
 from node.system.descriptors import open_memory
 
 _PIECE_BYTES: Final = 65_536

@@ -48,11 +48,7 @@ from node.language.policies.node_labels import placeholder_step_types
 from node.language.steps.base import StepType
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.versions.fingerprint import parse_definition_json
-from node.supervision.framing import (
-    node_stream,
-    read_frame,
-    write_to_node,
-)
+from node.supervision.framing import node_stream, read_frame, write_to_node
 from node.worker.python_steps.user_steps import StepTypesInvalid, load_step_types
 from thaiyyal.host.limits import confine
 
