@@ -136,6 +136,7 @@ def pytest_arguments(suite: Suite) -> list[str]:
         "--no-header",
         "--durations=5",
         "--reruns=1",
+        "--rerun-except=from pytest-timeout",  # A rerun would have no time limit.
         f"--max-suite-reruns={RERUNS_MAX}",
         *suite.options,
     ]

@@ -114,7 +114,9 @@ class CombinedLog:
         commands, size = [], self.one(2, 2, 4)
         while len(commands) < size:
             command = self.rng.choice(kinds)()
-            if command is not None and command.feature_level <= self.state.level:
+            if command is not None and command.feature_level <= max(
+                self.state.level, levels.SERVED_LEVEL_MIN
+            ):
                 commands.append(command)
         if self.rng.random() < 0.005:
             commands.append(c.RaiseLevel(schema().level))

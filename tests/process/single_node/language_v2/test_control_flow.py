@@ -682,7 +682,6 @@ def test_a_configured_http_client_adds_its_base_url_and_headers(
 
 
 def test_retry_after_is_respected(client: SyncClient, sink: str) -> None:
-    eventually(lambda: client.cluster.view().feature_level >= 2)  # Reached soon after a node's first start.
     retry = {"retry": {"max_attempts": 2, "initial_interval_s": 0.01, "max_interval_s": 900}}
     execution = client.start(workflow(step("get", "http", url=f"{sink}/429?wait", policy=retry)))
     refused = eventually(lambda: events_of_type(client, execution, "attempt_failed"))

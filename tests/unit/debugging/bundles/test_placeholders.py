@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries import in_doubt_writes, write_errors
-from node.coordinator.state.executions.execution import decode_execution, encode_execution
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
 from node.coordinator.state.executions.retry_state import Finding, LostWrite, RetryState
 from node.coordinator.state.old_levels import level_19
 from node.errors import Forbidden, NotRecorded, RequestInvalid
@@ -75,7 +75,7 @@ def written(bundle):
 def fields_of_recordings():
     """Yield each field that can hold strings or bytes, with its entry in `FIELDS`."""
     waiting, seen = (
-        [visitor.Execution, *visitor._parts(visitor.AnyMove), *visitor._parts(visitor._commands())],
+        [Execution, *visitor._parts(visitor.AnyMove), *visitor._parts(visitor._commands())],
         set(),
     )
     while waiting:
