@@ -492,7 +492,7 @@ def mesh_of(identity: NodeIdentity) -> Mesh:
     return Mesh(
         node_id=identity.node_id,
         cluster_id=identity.cluster_id,
-        version="0.1.0",
+        version="0.24.0",
         server_tls=server_context(identity),
         client_tls=client_context(identity),
     )

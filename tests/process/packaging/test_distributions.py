@@ -177,7 +177,7 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
     run(file, "self", "python", "-m", "venv", "--without-pip", place / "theirs" / "venv")
     ours = run(file, "self", "python", "-c", "import sys; print(sys.prefix)").strip()
     for environment, status in ((place / "theirs" / "venv", 0), (ours, 1)):
-        passed_on = [*pip[:4], "--python", environment, *pip[4:], "click==1.0"]
+        passed_on = [*pip[:5], "--python", environment, *pip[5:], "click==1.0"]
         assert subprocess.run(passed_on, capture_output=True).returncode == status
     roots = "import ssl; print(ssl.create_default_context().cert_store_stats()['x509_ca'] > 0)"
     assert run(place / "theirs" / "venv" / "bin" / "python", "-E", "-c", roots).strip() == "True"
