@@ -161,7 +161,7 @@ def tasks_of_an_earlier_epoch_are_taken() -> Patches:
     return [(WorkerAgent, "_accept_tasks", take)]
 
 
-@mutant(first=80)
+@mutant(first=62)
 def tasks_of_a_deposed_leader_are_taken() -> Patches:
     """A worker accepts tasks from any term."""
     real = WorkerAgent.on_message
