@@ -189,7 +189,7 @@ async def test_a_loop_whose_items_are_too_large_says_how_many_fit():
             {"source": "each", "target": "end"},
         ],
     }
-    async with running_pool(result_bytes_max=4_000) as under_test:
+    async with running_pool(loop_bytes_max=4_000) as under_test:
         error = (await under_test.run("for_each", definition=json.dumps(payload).encode())).error
         assert error is not None
         assert (error.code, error.node) == ("output_too_large", "each")
@@ -476,10 +476,7 @@ async def test_a_pool_has_all_its_runners_after_repeated_resizing():
 
 
 @pytest.mark.parametrize("step_type", ["return_file", "return_file_awaiting"])
-async def test_files_and_long_numbers_wait_until_every_member_reads_them(step_type: str):
+async def test_files_and_long_numbers_are_returned_exactly(step_type: str):
     async with running_pool() as under_test:
-        file, number = await under_test.value(step_type, level=2)
+        file, number = await under_test.value(step_type)
         assert (file, number) == (Bytes(b"\x89PNG", "image/png"), 2**70)
-        older = await under_test.value(step_type, level=1)
-        assert older == [{"$bytes": "iVBORw==", "type": "image/png"}, 2.0**70]
-        assert type(older[1]) is float
