@@ -193,7 +193,7 @@ async def test_a_loop_whose_items_are_too_large_says_how_many_fit():
         error = (await under_test.run("for_each", definition=json.dumps(payload).encode())).error
         assert error is not None
         assert (error.code, error.node) == ("output_too_large", "each")
-        assert re.search(r"\b1000\b.*\b10\d\b", error.message), "1000 items, of which about 100 fit"
+        assert re.search(r"\b1000\b.*\b12\d\b", error.message), "1000 items, of which about 120 fit"
 
 
 async def test_an_exception_is_a_step_error_and_its_traceback_is_logged():
