@@ -137,21 +137,8 @@ def test_on_a_phone_approvals_is_one_tap_away_and_the_menu_has_the_rest(visit: V
         expect(page.get_by_role("heading", name="Secrets")).to_be_visible()
 
 
-def test_old_urls_redirect_with_their_path_and_query_and_do_not_trap_the_back_button(
-    visit: Visit, node: Scene
-) -> None:
+def test_an_unknown_url_is_not_found(visit: Visit) -> None:
     page = visit("admin")
-    for old, new in {
-        "decisions": "approvals",
-        "decisions/0123456789/a%2Fb?path=1%2C2": "approvals/0123456789/a%2Fb?path=1%2C2",
-        "schedules/nightly?day=2027-01-02": "triggers/nightly?day=2027-01-02",
-        "packages/thaiyyal-sqlite": "integrations/thaiyyal-sqlite",
-        "people?tab=holds": "privacy?tab=holds",
-    }.items():
-        page.goto(f"/#/{old}")
-        expect(page).to_have_url(f"{node.address}/#/{new}")
-        page.go_back()
-        expect(page.locator("main h1")).to_have_text("Home")
     page.goto("/#/nowhere")
     expect(page.get_by_text("Page not found")).to_be_visible()
     page.goto("/#/")

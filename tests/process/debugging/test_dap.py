@@ -64,7 +64,7 @@ def test_the_vs_code_client_breaks_steps_back_enters_python_and_changes_a_variab
 ) -> None:
     file = project(tmp_path) / "order.json"
     lines = {each["id"]: line_of(file, each["id"]) for each in ORDER["nodes"]} | {"function": FIRST_LINE}
-    command = [Path(sys.executable).with_name(DEBUGGER["runtime"]), *DEBUGGER["runtimeArgs"]]
+    command = [Path(sys.executable).with_name(DEBUGGER["runtime"]), " ".join(DEBUGGER["runtimeArgs"])]
     driven = subprocess.run(
         [
             NODE_JS,

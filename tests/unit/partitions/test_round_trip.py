@@ -175,6 +175,10 @@ async def test_each_message_of_a_trigger_starts_one_execution(tmp_path, kind):
         for name in ("work", "told"):
             await second.cluster.coordinator.workflows.delete(name)
         when = {"begin": "earliest", "prefetch": 8}
+        if (
+            kind == "neither"
+        ):  # By default, a move that interrupts an acknowledgement can repeat such a message.
+            when["equal_messages"] = False
         await first.put("topic" if kind == "positions" else "queue", when, concurrency={"max": 50})
         first.trouble = second.trouble = 0.2
 

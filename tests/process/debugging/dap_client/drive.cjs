@@ -1,18 +1,22 @@
 // Drives `thaiyyal-node debug dap` by the client that VS Code's own adapters are tested with.
-//   node drive.cjs MODULES RUNTIME ARGUMENT FOLDER LINES
+//   node drive.cjs MODULES RUNTIME ARGUMENTS FOLDER LINES
 const assert = require("node:assert/strict");
 const path = require("node:path");
-const [modules, runtime, argument, folder, linesText] = process.argv.slice(2);
+const [modules, runtime, argumentsText, folder, linesText] = process.argv.slice(2);
 const { DebugClient } = require(path.join(modules, "@vscode/debugadapter-testsupport"));
 
 const lines = JSON.parse(linesText);
 const file = path.join(folder, "order.json");
 const said = { adapterID: "thaiyyal", linesStartAt1: true, columnsStartAt1: true, pathFormat: "path" };
 
+const launcher = path.join(folder, "adapter.sh");
+require("node:fs").writeFileSync(launcher, `exec "${runtime}" ${argumentsText}\n`);
+
 // It drops requests of an adapter, so `startDebugging` is taken from it here.
 class Editor extends DebugClient {
   constructor() {
-    super(runtime, argument, "thaiyyal");
+    // The client passes only one argument, so it starts a script that passes them all.
+    super("sh", launcher, "thaiyyal");
     this.defaultTimeout = 90_000;
     this.console = "";
     this.on("output", (event) => (this.console += event.body.output));
