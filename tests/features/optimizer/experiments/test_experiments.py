@@ -147,7 +147,7 @@ async def test_a_new_version_ends_the_experiment_and_the_suggestion_is_reanalyze
     await rig.try_out(1, 3)
     assert (await rig.art.get_workflow("order")).releasing_version is None
     await rig.art.register_workflow(order(), workflow_id="order")
-    await rig.art.register_workflow(order(5), workflow_id="order", hold=True)
+    await rig.art.register_workflow(order(5), workflow_id="order", stage=True)
     assert rig.workflow.running is not None, "a pipeline that sends the same again changes nothing"
     saved = await rig.art.register_workflow(order(7), workflow_id="order", if_version=1)
     assert {x.workflow_version for x in await rig.run(20)} == {saved.version}
@@ -176,7 +176,7 @@ async def test_an_analysis_right_after_a_new_version_drops_the_suggestion_that_w
 
 async def test_a_manual_release_replaces_the_experiment_and_blocks_new_ones(rig):
     await rig.try_out(1)
-    await rig.art.register_workflow(order(5), workflow_id="order", hold=True)
+    await rig.art.register_workflow(order(5), workflow_id="order", stage=True)
     release = (await rig.art.releases.release("order@3", steps=[5], if_version=2)).release
     assert (release.old.version, release.new.version, release.status) == (1, 3, "running")
     await rig.settle()
@@ -187,7 +187,7 @@ async def test_a_manual_release_replaces_the_experiment_and_blocks_new_ones(rig)
 
 async def test_a_paused_experiment_keeps_its_share_and_can_still_be_rolled_back(rig):
     await rig.try_out(1)
-    await rig.art.releases.hold("order")
+    await rig.art.releases.pause("order")
     await rig.step(a=0.45)
     assert (rig.shares, rig.outcomes) == ([30], [])
     await rig.step(200, a=3)
@@ -204,7 +204,7 @@ async def test_a_manually_advanced_experiment_is_evaluated_on_the_time_both_vers
     await rig.run(count, a=1.0)
     for _ in range(steps):
         rig.wait(1)
-        await rig.art.releases.go_on("order")
+        await rig.art.releases.resume("order")
     await rig.settle()
     assert (rig.outcomes, rig.workflow.current.version) == ([(1, outcome)], live)
 
@@ -261,7 +261,7 @@ async def test_a_pending_change_request_is_void_once_a_version_is_registered(rig
         f'@id("two") @agree("1 of finance") forbid (principal in Group::"new", {WRITE}, resource);'
     )
     _, waits = await request_as(rig.node, "ned authors new", "POST", *call)
-    await rig.art.register_workflow(order(5), workflow_id="order", hold=True)
+    await rig.art.register_workflow(order(5), workflow_id="order", stage=True)
     await request_as(rig.node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
     assert (await rig.open())[1] == "open"
 
