@@ -2,7 +2,11 @@
 
 import json
 
+import pytest
+
 from thaiyyal.client import SyncClient
+
+pytestmark = pytest.mark.default_partition  # Tokens and budgets are recorded there.
 
 
 def test_part_of_an_actor_action_or_target_matches_in_any_case(tenant):
