@@ -198,7 +198,7 @@ async def _encryption(
     client: Client, members: Sequence[Member], status: Mapping[str, Any]
 ) -> Mapping[str, Any] | None:
     """Return the node's master keys, or None if the caller may not see them or the node is a witness."""
-    if any(each.id == status.get("node_id") and each.role == "witness" for each in members):
+    if any(each.id == status.get("node_id") and each.witness for each in members):
         return None
     try:
         return await client.cluster.encryption()

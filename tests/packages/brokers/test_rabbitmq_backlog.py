@@ -99,7 +99,7 @@ def test_a_backlog_with_pauses_loses_no_message_and_keeps_the_order(server, clus
         client.register_workflow(SLOW_AT_FIRST, workflow_id="backlog")
         client.schedules.put("backlog", schedule("backlog"))
         pause_and_resume(client, "backlog", "held_back")
-        wait_for(client, "backlog", state="reading", behind=0)
+        wait_for(client, "backlog", state="reading", lag=0)
         assert results(client, "backlog") == list(range(1400))
 
 
@@ -185,5 +185,5 @@ def test_a_denied_start_with_pauses_and_a_restart_loses_no_message(server, clust
     with cluster.client() as client:
         wait_for(client, "denied", state="failing", messages=0)
         client.access.put_rules("", remove_all=True)
-        wait_for(client, "denied", state="reading", behind=0)
+        wait_for(client, "denied", state="reading", lag=0)
         assert results(client, "denied") == list(range(5))

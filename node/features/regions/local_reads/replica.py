@@ -48,7 +48,9 @@ class LocalReadServer:
         self._topology = topology
         self._lag_monitor = lag_monitor
         self._wall = wall
-        self._local_query_types = [kind for kind in request_types if getattr(kind, "is_near", False)]
+        self._local_query_types = [
+            kind for kind in request_types if issubclass(kind, Query) and kind.allows_local_read
+        ]
         self._readers: dict[str, Callable[[bytes], Query[Any]]] = {}
         self._handlers = handlers
         calls.serve(wire.READ, self._on_read)
