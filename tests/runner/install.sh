@@ -30,7 +30,7 @@ install_program() {
   nodejs-24) once nodejs-24 conda_environment nodejs=24 ;; # For n8n 1.
   oidc-provider) once oauth npm_package oidc-provider@9.17.0 ;;
   ollama) once ollama conda_environment 'ollama=0.24.0=cpu*' && once gguf python_packages gguf==0.19.0 ;;
-  old-sqlite) once sqlite-3.26 conda_environment sqlite=3.26.0 ;; # The version of RHEL 8.
+  old-sqlite) debian gcc && once sqlite-3.26 old_sqlite ;; # The version of RHEL 8.
   pm4py) once pm4py python_packages pm4py==2.7.23.11 polars==2.2.0 && once logs npm_package pm4js@0.0.28 ;;
   pgbouncer) unpack usr/sbin/pgbouncer pgbouncer libc-ares2 libevent-2.1-7 ;;
   postgraphile) once postgraphile npm_package postgraphile@5.3.0 ;;
@@ -118,6 +118,13 @@ graphql_clients() {
   local source=tests/process/graphql/graphql_clients folder=$tools/graphql-clients
   cmp -s {"$source","$folder"}/package-lock.json && [ -d "$folder/node_modules/graphql-ws" ] && return
   mkdir -p "$folder" && cp "$source"/package{,-lock}.json "$folder" && quiet_npm ci --prefix "$folder"
+}
+
+# Python's module does not load without two functions that this version lacks. Calling one of them is a crash.
+old_sqlite() {
+  conda_environment sqlite=3.26.0 &&
+    printf 'void sqlite3_%s(void) { __builtin_trap(); }\n' serialize deserialize |
+    gcc -shared -fPIC -x c -o "$folder/lib/missing_functions.so" -
 }
 
 kafka_jars() {

@@ -2,7 +2,6 @@
 
 import ctypes
 import os
-import sys
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -10,11 +9,9 @@ LIBRARY = HERE.parents[2] / "build/tools/sqlite-3.26/lib/libsqlite3.so.0"
 
 os.environ["PYTHONPATH"] = str(HERE)  # A child process may have another working directory.
 ctypes.CDLL(str(LIBRARY))  # Python's module links to the library that is already loaded under this name.
-flags = sys.getdlopenflags()
-sys.setdlopenflags(os.RTLD_LAZY)  # The module refers to sqlite3_serialize, which this library lacks.
+ctypes.CDLL(str(LIBRARY.with_name("missing_functions.so")), ctypes.RTLD_GLOBAL)
 import sqlite3  # noqa: E402
 
-sys.setdlopenflags(flags)
 _connect = sqlite3.connect
 
 
