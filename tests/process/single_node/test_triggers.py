@@ -130,7 +130,11 @@ def test_from_a_dry_run_to_a_corrected_message_by_the_command_line(
         client.schedules.dry_run("orders", definition)
     file.write_text(json.dumps(definition), "utf-8")
     assert "--positions keep" in command("schedules", "set", "orders", str(file))
-    assert "No such file" in command("schedules", "set", "orders", str(file), "--positions", "forget")
+    said = command("schedules", "set", "orders", str(file), "--positions", "forget")
+    if "\nreading\n" in said:  # A trigger whose process is slow to start counts as reading until it fails.
+        eventually(lambda: client.schedules.get("orders").trigger.state == "failing", what="the failure")
+        said = command("schedules", "show", "orders")
+    assert "No such file" in said
     findings = json.loads(command("doctor", "--json"))["findings"]
     assert [each["text"] for each in findings if "orders" in each["text"]] == [transcribed()]
     client.schedules.delete("orders")
