@@ -96,7 +96,7 @@ def _suites_of(file: _TestFile, declared: Sequence[Suite]) -> set[str]:
         names.add(max(candidates, key=lambda shard: file.depth_in(shard.folders)).name)
     if not tiers and _SMOKE.search(file.text):
         names |= {suite.name for suite in around if suite.smoke}
-    return names | tiers | {shard.name for shard in shards if file.depth_in(shard.repeats)}
+    return names | tiers | {suite.name for suite in declared if file.depth_in(suite.repeats)}
 
 
 def _parts(suite: Suite, files: Sequence[_TestFile]) -> list[Suite]:

@@ -216,7 +216,8 @@ def test_changed_files_come_from_the_branch_or_from_recent_commits(tmp_path):
 
 
 def test_every_file_with_an_endurance_version_is_in_an_endurance_run(known):
-    run = {file for suite in known.values() if suite.kind == "endurance" for file in suite.files}
+    runs = [suite for suite in known.values() if suite.kind == "endurance" and not suite.repeats]
+    run = {file for suite in runs for file in suite.files}
     files = {file for suite in known.values() for file in suite.files}
     assert {file for file in files if "endurance".upper() in (ROOT / file).read_text()} <= run
 

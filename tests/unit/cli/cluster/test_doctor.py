@@ -19,14 +19,12 @@ from node.coordinator.leader.scheduling.queue_position import WaitingReason
 from node.errors import Unavailable
 from node.features.cluster.health.background import HealthService
 from node.features.cluster.health.problems import HealthReport
-from node.features.executions.blockers.queries import ListBlockers
-from node.features.executions.blockers.report import Blockers
 from node.language.messages import ResourceSize
 from tests.support.nodes.api_cluster import leader as leader
 from tests.support.nodes.api_cluster import override_member, override_view, serve_member
 from tests.support.nodes.api_cluster import rig as rig
 from tests.support.nodes.api_server import DEAD, Served, serve
-from tests.support.nodes.embedded_node import Tenant
+from tests.support.nodes.embedded_node import Tenant, embedded_node
 from tests.support.rigs.cluster_rig import Rig
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
@@ -429,22 +427,29 @@ def set_api_addresses(served: Served, *urls: str) -> None:
         )
 
 
+@pytest.fixture
+def private_tenant(tmp_path):
+    """A tenant on a new node. Other tests leave problems on the shared node, which `doctor` would report."""
+    with embedded_node(tmp_path / "node") as node:
+        yield node.new_tenant()
+
+
 async def test_doctor_reads_the_clock_of_every_node_and_passes(
-    tenant: Tenant, rig: Rig, command: Command, monkeypatch: pytest.MonkeyPatch
+    private_tenant: Tenant, rig: Rig, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("cli.doctor.cluster_checks.sync_warn_s", float("inf"))  # The disk may be busy.
     reports = dict.fromkeys(("n1", "n2", "n3", "w4aa"), HealthReport())  # The rig has no gossip.
     monkeypatch.setattr(HealthService, "survey", AsyncMock(return_value=reports))
     async with (
-        serve_member(tenant, rig, "n1") as first,
-        serve_member(tenant, rig, "n2", modules=["mysteps"]) as second,
+        serve_member(private_tenant, rig, "n1") as first,
+        serve_member(private_tenant, rig, "n2", modules=["mysteps"]) as second,
     ):
         set_api_addresses(first, first.address, second.address, "", "")
-        # Other tests leave blocked executions on the shared node.
-        first.engine.responses[ListBlockers] = lambda _: Blockers([], False)
         status, out, _ = await command("doctor", "--node", first.address)
         assert (status, "mysteps" in out) == (0, True)
         report = json.loads((await command("doctor", "--json", "--node", first.address)).out)
         findings = {each["check"]: each for each in report["findings"]}
+        assert [each for each in report["findings"] if each["verdict"] in ("warn", "fail")] == []
         assert (report["well"], findings["clocks"]["text"]) == (True, transcribed(2, "n3"))
         assert findings["python steps"]["what_to_do"] in " ".join(out.split())
         override_member(first, "n3", status="down")
