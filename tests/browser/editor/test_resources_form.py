@@ -31,3 +31,17 @@ def test_resources_are_shown_changed_and_checked(editor: Page) -> None:
     [step] = checked.value.post_data_json["workflow"]["nodes"]
     assert step["policy"] == {"resources": {"cpu": 0.25, "memory": "128MiB", "gpu": 2}}
     assert_accessible(page)
+
+
+def test_a_step_with_resources_can_be_selected_before_the_schema_has_loaded(editor: Page) -> None:
+    page = editor
+    delayed = []
+    page.route("**/v1/schema/workflow.json*", lambda route: delayed.append(route))
+    page.reload()
+    policy = {"resources": {"cpu": "500m", "gpu": 1}}
+    open_chain(page, {"id": "one", "type": "number", "data": {"value": 1}, "policy": policy})
+    choose(page, "one")
+    expect(field(page, "CPU cores")).to_have_count(0)
+    for route in delayed:
+        route.continue_()
+    expect(field(page, "CPU cores")).to_have_value("500m")

@@ -196,7 +196,8 @@ export function PolicyForm({ part, ...props }: PolicyFormProps) {
     const choices = graph.steps.map(({ id }) => id).filter((id) => !targets.has(id))
     return { ...LIFECYCLE_LABELS, finally: { ...LIFECYCLE_LABELS.finally, "x-choices": choices } }
   }, [part, part && graph])
-  const schema = useMemo(() => withLabels(given ?? {}, { properties: labels }), [given, labels])
+  const schema = useMemo(() => given && withLabels(given, { properties: labels }), [given, labels])
+  if (!schema) return <p className="hint">Loading…</p>
   const unsupported = level === 1 ? LANGUAGE_2_FIELDS.filter((name) => !Object.hasOwn(props.value, name)) : []
   const skip = part
     ? Object.keys(schema.properties ?? {}).filter(
