@@ -20,6 +20,12 @@ _SAMPLES_MAX: Final = 4  # per call, because the node's event loop reads the fil
 _WEIGHT: Final = 0.2  # of one sample
 
 
+def seems_to_compute(runner: RunnerSlot) -> bool:
+    """Return whether the runner has a slow CPU task that is believed to compute more than it waits."""
+    profile = next(iter(runner.tasks.values())).profile if runner.cpu and runner.is_slow else None
+    return profile is not None and profile.busy_share > 0.5
+
+
 def sample_busy_shares(runners: Sequence[RunnerSlot], settings: WorkerSettings, slots: int) -> None:
     """Update the `busy_share` of the segments that some of these runners are running."""
     running = [

@@ -66,6 +66,19 @@ def test_200_synchronous_steps_wait_for_the_network_at_once_in_1_gib(how: str, t
         assert 200 << 20 < used <= 1 << 30
 
 
+def test_payments_that_arrive_one_at_a_time_wait_for_the_network_at_once(tmp_path: Path):
+    # The leader sends no write to a worker whose slots are taken, so the worker never has a backlog here.
+    with node(tmp_path / "node", "--slots", "1") as served, served.client() as client, ledger() as sink:
+        apply(create_project(tmp_path / "shop"), served)
+        payments = start_payments(client, sink, 1)
+        time.sleep(1)  # The first payment now takes longer than the leader has estimated.
+        for _ in range(7):
+            payments += start_payments(client, sink, 1)
+        sink.answer_all()
+        results_of(client, payments)
+        assert len(sink.attempts) == 8
+
+
 def test_200_steps_that_compute_do_not_start_at_once(tmp_path: Path):
     with serving("start", tmp_path) as (_, client):
         ids = [start(client, "computation", folder=str(tmp_path)) for _ in range(200)]
@@ -103,10 +116,8 @@ def test_calls_that_a_node_cannot_start_move_to_a_free_node(tmp_path: Path):
         apply(create_project(tmp_path / "shop"), cluster.nodes["v0"])
         with cluster.client() as client:
             ids = [start(client, "computation", folder=str(tmp_path)) for _ in range(3)]
-            eventually(
-                lambda: cluster.nodes["v0"].request("GET", "/v1/status")["runners"]["backlog"] == 2,
-                timeout_s=30,
-            )
+            eventually(lambda: started_in(tmp_path))
+            time.sleep(1)  # The other calls would have started by now.
             assert len(started_in(tmp_path)) == 1
             for count, name in enumerate(["w0", "w1"], 2):
                 cluster.add(name)
