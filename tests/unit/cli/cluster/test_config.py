@@ -197,7 +197,8 @@ def test_a_misspelled_variable_gives_a_warning(caplog: pytest.LogCaptureFixture)
 def test_nodes_started_by_a_command_do_not_inherit_local_settings(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.delenv("THAIYYAL_SOAK", raising=False)  # set in soak runs
+    for name in [name for name in os.environ if name.startswith("THAIYYAL_")]:  # set in soak runs
+        monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("THAIYYAL_DATA_DIR", "/var/lib/thaiyyal")
     monkeypatch.setenv("THAIYYAL_MASTER_KEY", "kept")
     environment = node_environment("tok-1")
