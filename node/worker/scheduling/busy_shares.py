@@ -18,12 +18,14 @@ from node.worker.supervision.runner_slot import RunnerSlot
 
 _SAMPLES_MAX: Final = 4  # per call, because the node's event loop reads the files
 _WEIGHT: Final = 0.2  # of one sample
+_SAMPLE_CHANCE: Final = 0.1  # without a backlog; each sample lists all processes of the machine
 
 
-def seems_to_compute(runner: RunnerSlot) -> bool:
-    """Return whether the runner has a slow CPU task that is believed to compute more than it waits."""
-    profile = next(iter(runner.tasks.values())).profile if runner.cpu and runner.is_slow else None
-    return profile is not None and profile.busy_share > 0.5
+def is_sample_due(runners: Sequence[RunnerSlot]) -> bool:
+    """Return True occasionally while a slow CPU task counts as computing for more than half of its time."""
+    is_drawn = random.random() < _SAMPLE_CHANCE  # noqa: S311 (not used for security)
+    profiles = (next(iter(each.tasks.values())).profile for each in runners if each.cpu and each.is_slow)
+    return is_drawn and any(each and each.busy_share > 0.5 for each in profiles)
 
 
 def sample_busy_shares(runners: Sequence[RunnerSlot], settings: WorkerSettings, slots: int) -> None:

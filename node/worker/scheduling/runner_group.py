@@ -12,7 +12,7 @@ from typing import Final
 from node.system import clocks
 from node.worker.messages import PackageSetup
 from node.worker.scheduling.backlog import TaskBacklog
-from node.worker.scheduling.busy_shares import sample_busy_shares, seems_to_compute
+from node.worker.scheduling.busy_shares import is_sample_due, sample_busy_shares
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.runner_slot import RunnerSlot
 from node.worker.supervision.supervisor import RunnerSupervisor, SupervisorEvents
@@ -39,8 +39,8 @@ def wanted_runners(
             wanted[True] = min(len(io) + bool(backlog.io), slots + _BLOCKED_MAX)
         elif len(usable) < slots and (backlog.io or all(each.loop_load > _SATURATED for each in usable)):
             wanted[True] = len(io) + 1
-    # Writes wait at the leader, not in the backlog, until the samples show that the running tasks need no slot.
-    if backlog.cpu or any(map(seems_to_compute, runners)):
+    # An empty backlog does not mean that no task waits: the leader holds back writes while all slots look busy.
+    if backlog.cpu or is_sample_due(runners):
         sample_busy_shares(runners, settings, slots)
     if backlog.cpu:
         if is_package or not settings.has_fixed_slots:
