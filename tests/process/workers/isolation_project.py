@@ -101,6 +101,11 @@ def compute(ctx, *, folder: str) -> None:
         sum(range(50_000))
 
 
+@step_type("compute_repeatably", effect="read")
+def compute_repeatably(ctx, *, folder: str) -> None:
+    compute(ctx, folder=folder)
+
+
 @workflow("trivial")
 async def trivial(ctx) -> str:
     return "ok"
@@ -129,6 +134,7 @@ _CALLERS = {
     "blocker": ("block", "timeout_s=100"),
     "frequent_blocker": ("block_often", "timeout_s=100"),
     "computation": ("compute", "timeout_s=100"),
+    "repeatable_computation": ("compute_repeatably", "timeout_s=100"),
     "watched_computation": ("compute", "timeout_s=100, heartbeat_s=2"),
     "short_computation": ("compute", "timeout_s=2"),
 }

@@ -111,13 +111,18 @@ def test_no_time_limit_runs_while_a_call_waits_for_a_slot_and_a_cancelled_one_ne
         assert ended.id not in started_in(tmp_path)
 
 
-def test_calls_that_a_node_cannot_start_move_to_a_free_node(tmp_path: Path):
+@pytest.mark.parametrize(("workflow", "backlog"), [("repeatable_computation", 2), ("computation", 0)])
+def test_calls_that_a_node_cannot_start_move_to_a_free_node(workflow: str, backlog: int, tmp_path: Path):
+    """Reads wait in the worker's backlog, and writes wait at the leader."""
     with running_cluster(tmp_path / "cluster", voters=1, options=("--slots", "1")) as cluster:
         apply(create_project(tmp_path / "shop"), cluster.nodes["v0"])
         with cluster.client() as client:
-            ids = [start(client, "computation", folder=str(tmp_path)) for _ in range(3)]
+            ids = [start(client, workflow, folder=str(tmp_path)) for _ in range(3)]
             eventually(lambda: started_in(tmp_path))
-            time.sleep(1)  # The other calls would have started by now.
+            eventually(
+                lambda: cluster.nodes["v0"].request("GET", "/v1/status")["runners"]["backlog"] == backlog,
+                timeout_s=30,
+            )
             assert len(started_in(tmp_path)) == 1
             for count, name in enumerate(["w0", "w1"], 2):
                 cluster.add(name)
@@ -128,4 +133,4 @@ def test_calls_that_a_node_cannot_start_move_to_a_free_node(tmp_path: Path):
                 )
             (tmp_path / "end").touch()
             results_of(client, ids)
-            assert sorted(started_in(tmp_path)) == sorted(ids), "each write started once"
+            assert sorted(started_in(tmp_path)) == sorted(ids), "each call started once"
