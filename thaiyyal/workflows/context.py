@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from thaiyyal.contract.conversion import ConversionError, hints_of
+from thaiyyal.contract.emitted_values import emitted_text
 from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.step_types import StepFailed
@@ -228,6 +229,11 @@ class WorkflowContext:
         """Write a line to the execution's log. A replay does not repeat it. `print` works too."""
         with unguarded():
             self._run.report_log("log", log_text(message), log_fields(fields))
+
+    def emit(self, value: Any, /) -> None:
+        """Add a value to the execution's stream, which a client can follow. A replay does not repeat it."""
+        with unguarded():
+            self._run.emit(emitted_text(value))
 
     def _dump(
         self, function: _Function | None, arguments: dict[str, Any], target: str

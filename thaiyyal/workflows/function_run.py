@@ -101,6 +101,10 @@ class FunctionRun:
         self.main: asyncio.Task[None] | None = None
         self.frame: FrameType | None = None  # The function's own frame retains its locals after it has ended.
         self._log: Log | None = None
+        self.new_emitted: list[tuple[str, str]] = []  # JSON, and its cause
+        self._retries = len(request.get("retried", ()))
+        self._cause: object = None  # identifies the latest event
+        self._emitted = 0  # since that event
         self.activity: Final = TaskActivity(
             self.sites, self.loop, request.get("retried", ()), returns_signals=self.version > 1
         )
@@ -139,6 +143,7 @@ class FunctionRun:
                 self.received += 1
                 self.loop.now = max(self.loop.now, at - self.started_at)
                 self.activity.next_event()
+                self._cause, self._emitted = (kind, number), 0
                 self._receive(kind, number, guards.load(value) if callable(value) else value)
                 self._run_until_idle()
         self._log = None
@@ -459,6 +464,12 @@ class FunctionRun:
         """Write a log line, unless an earlier turn has already written it."""
         if self._log is not None and self.received > self._recorded_events:
             self._log(stream, text, fields)
+
+    def emit(self, text: str) -> None:
+        """Emit a value when the turn has succeeded, unless an earlier turn has done so."""
+        self._emitted += 1
+        if self._log is not None and self.received > self._recorded_events:
+            self.new_emitted.append((text, f"{self._retries} {self._cause} {self._emitted}"))
 
     def report_unhandled(self, context: dict[str, Any]) -> None:
         """Handle the exception of a callback. Any other report may come from the garbage collector, so only log it."""

@@ -47,6 +47,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from thaiyyal.contract.emitted_values import EMIT
 from thaiyyal.workflows.asyncio_rules import PYTHON
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
@@ -96,6 +97,9 @@ class TurnHandler:
                 raise differs
             if session is not None:
                 run.advance(request["events"], log, WorkflowContext)
+            for text, cause in run.new_emitted:
+                log(EMIT, text, {"cause": cause})
+            run.new_emitted.clear()
             has_commands = run.new_calls or run.new_cancellations or run.new_cut_offs or run.open
             has_commands = has_commands or ([] if knows_outcome else run.generated.new)
             if run.outcome == "completed" and not has_commands:
