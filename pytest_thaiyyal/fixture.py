@@ -9,8 +9,10 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 from node.api.responses.render import execution_json
+from node.coordinator.leader.operations.callbacks import is_callback_open, payload_type_name
 from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.lifecycle.business_keys import StartOptions
@@ -30,6 +32,7 @@ from thaiyyal._transport.values import for_receiver
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of
 from thaiyyal.models import ExecutionFailed, parse_execution
 from thaiyyal.workflows.call_sites import step_declaration
+from thaiyyal.workflows.callbacks import seed_suffix
 from thaiyyal.workflows.declarations import declaration_of
 from thaiyyal.workflows.values.arrivals import refusal_of
 from thaiyyal.workflows.values.stored import load_value
@@ -115,6 +118,17 @@ class Workflows:
         end = world.now + _seconds(duration)
         world.run(lambda: end)
         world.now = end
+
+    def callback(self, url: str, payload: Any = None) -> None:
+        """Send a payload to the URL of a `ctx.callback()`, and run until nothing more can. A mock can call this too."""
+        __tracebackhide__ = True
+        name, state = unquote("".join(url.split("/")[-2:-1])), self._runner.world.state
+        for x in self._runner.world.executions.values():
+            program = None if x.status else state.definitions[x.plan].program
+            is_own = x.calls is not None and name.endswith(seed_suffix(x.calls.seed))
+            if program is not None and is_own and is_callback_open(x, program, name):
+                return ExecutionHandle(self._runner, x.id).signal(name, payload)
+        fail(f"{url} is not the URL of an open callback; it may have been answered or cancelled")
 
     def add(self, workflow: object) -> None:
         """Make a workflow file or definition available by its ID, so that other workflows can start it as a child."""
@@ -209,11 +223,12 @@ class ExecutionHandle:
         __tracebackhide__ = True
         x = self._live()
         types = self._runner.plans[x.plan].definition.types
-        value = codec.encode(data := _to_value(payload, "payload", types, name))
+        declared = payload_type_name(x, name)
+        value = codec.encode(data := _to_value(payload, "payload", types, declared))
         command = signal_command(self._world.state, x, name, value)
-        if types and (refusal := _refusal_of_code(x.workflow_id, name, value)):
+        if types and (refusal := _refusal_of_code(x.workflow_id, declared, value)):
             fail(f"signal {name} was not accepted: {refusal}")
-        if types and (schema := types.of_signal(name)) and (mismatch := types.mismatch(schema, data)):
+        if types and (schema := types.of_signal(declared)) and (mismatch := types.mismatch(schema, data)):
             fail(f"signal {name} was not accepted: payload{mismatch.path} {mismatch.text}")
         self._apply(command)
 

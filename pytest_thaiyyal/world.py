@@ -84,6 +84,7 @@ class World:
     def run(self, until: Callable[[], float] | None = None) -> None:
         """Process the events that are due by the time `until()`, or by now."""
         __tracebackhide__ = True
+        outer = self._until, self._tasks  # A running step can send a request to an execution.
         self._until, self._tasks = until or self.wall, 0
         try:
             complete(self._engine.follow())
@@ -91,6 +92,8 @@ class World:
             raise failure.with_traceback(
                 None
             ) from failure.__cause__  # The engine's frames would hide the message.
+        finally:
+            self._until, self._tasks = outer
 
     async def _run(self, task: Task) -> SegmentResult:
         self._tasks += 1

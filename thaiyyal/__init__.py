@@ -58,6 +58,7 @@ if TYPE_CHECKING:
         Unreachable,
         WaitTimeout,
     )
+    from thaiyyal.workflows.callbacks import Callback
     from thaiyyal.workflows.context import Decision, WorkflowContext
 
 __all__ = [
@@ -65,6 +66,7 @@ __all__ = [
     "ApprovalOptions",
     "ApprovalRequired",
     "CallFailed",
+    "Callback",
     "ChangeRequestNotExecuted",
     "Client",
     "Code",
@@ -102,7 +104,7 @@ __all__ = [
     "workflow",
 ]
 _EXPORTED = globals().pop("__all__")  # `__getattr__` provides it.
-_FROM_CONTEXT = ("Decision", "WorkflowContext")
+_FROM_CONTEXT = ("Callback", "Decision", "WorkflowContext")
 
 
 def __getattr__(name: str) -> Any:

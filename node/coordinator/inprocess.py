@@ -119,7 +119,7 @@ class InProcessEngine:
             while self._ready:
                 ready = self._ready.popleft()
                 if is_current(ready) and ready.attempt.stage == Stage.ACTIVE:
-                    task = task_for(ready, ready.program.timeouts[ready.attempt.segment], self._state.level)
+                    task = task_for(ready, _timeout_s(ready), self._state.level)
                     world.take(task, await self._run_task(task))
             if not world.move_on():
                 return
@@ -268,7 +268,7 @@ class InProcessEngine:
             if ready.attempt.stage == Stage.QUEUED:
                 self.apply_commands(c.GrantWrites([key]))
                 continue
-            task = task_for(ready, ready.program.timeouts[ready.attempt.segment])
+            task = task_for(ready, _timeout_s(ready))
             running = asyncio.create_task(self._run(key, task), name=f"step {key}")
             self._running[key] = running
             running.add_done_callback(partial(self._on_task_done, key))
@@ -305,3 +305,8 @@ class InProcessEngine:
                 result, wait=None, error=StepError("needs_node", text, node, retryable=False)
             )
         self.apply_commands(c.Completed(*key, result))
+
+
+def _timeout_s(ready: ReadyAttempt) -> float | None:
+    computed = ready.attempt.policy
+    return ready.program.timeouts[ready.attempt.segment] if computed is None else computed.timeout_s

@@ -202,6 +202,7 @@ class Turn(Struct, frozen=True, array_like=True):
     cut_offs: list[tuple[str, str, str, int]] = []  # (source line, step ID, step ID of a signal, tasks)
     python: str = ""  # The minor version of the interpreter. Since feature level 21.
     repeats: list[tuple[int, int]] = []  # (call number, `Call.repeats`)
+    policies: list[tuple[int, StepPolicy]] = []  # (call number, `Call.policy`)
 
 
 class Spawn(Struct, frozen=True, array_like=True):
@@ -352,6 +353,9 @@ class StepPolicy(Struct, frozen=True, array_like=True):
     resources: Resources | None = None
     undo: str = ""  # The first step of its compensation.
     undo_if_in_doubt: bool = False  # The compensation is safe even if the write did not take effect.
+    computed: tuple[
+        str, ...
+    ] = ()  # The fields whose values each call of a function supplies. Since level 21.
 
 
 class SegmentPlan(Struct, frozen=True, array_like=True):

@@ -13,6 +13,8 @@ Declaring and deploying:
 Running:
 
     context.py            `ctx`, through which a function makes calls
+    callbacks.py          signed links that answer one wait
+    computed_policies.py  checks the policy values that a function computes
     errors.py             the exceptions that a function sees
     turns.py              the messages between a node and a function, and the suspended functions of a process
     replays.py            starts a function, and selects the rules of asyncio for its history

@@ -22,6 +22,8 @@ from thaiyyal.contract.introspection import describe_step
 from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.type_hints import has_flag
 from thaiyyal.step_types import UserStepType
+from thaiyyal.workflows import callbacks
+from thaiyyal.workflows.computed_policies import COMPUTABLE
 from thaiyyal.workflows.declarations import DeclaredWorkflow, declaration_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import problem_of_call
@@ -36,7 +38,8 @@ _STEP_TYPES: Final = {
 }
 COMPENSATION: Final = "compensation"
 """The `method` of a site that only the engine calls."""
-_METHODS: Final = frozenset({"call", "undo", *_STEP_TYPES})
+_METHODS: Final = frozenset({"call", "undo", "start", "callback", *_STEP_TYPES})
+_NAMED_BY: Final = {"signal": "name", "child": "workflow_id", "start": "workflow_id"}
 _NOT_CALLABLE: Final = {
     **{kind: f"use ctx.{method}()" for method, kind in _STEP_TYPES.items()},
     **dict.fromkeys(("for_each", "while_loop", "race", "code", "task"), "write it in Python"),
@@ -65,9 +68,15 @@ class CallSite:
     variant: tuple[str, ...] = ()  # Sites that differ only in this get different IDs.
     certain_at: tuple[str, int] | None = None  # a source line that can call only this site
     compensation: CallSite | None = None  # the step that the policy's `undo` names
+    computed: tuple[str, ...] = ()  # the computed fields of the policy, which `policy` does not have
+    computed_values: str = ""  # their values as JSON, in the copy of the site that one call uses
 
     def accepts(self, method: str, target: str, policy: Policy, arguments: Mapping[str, Any]) -> bool:
         """Return whether the site's step would do exactly what this call asks for."""
+        if self.computed:
+            if not policy.keys() >= set(self.computed):
+                return False
+            policy = {name: value for name, value in policy.items() if name not in self.computed}
         return (
             (method, target, policy) == (self.method, self.target, self.policy)
             and (self.fields is None or self.fields == arguments.keys())
@@ -118,18 +127,27 @@ class CallSites:
         self._passed_on = [policy for source in self.sources for policy in self._policies_passed_on(source)]
         for source, node in calls:
             self._visit(source, node)
+        for (
+            sites
+        ) in self.by_line.values():  # A computed value that equals a constant must not change the step.
+            sites.sort(key=lambda site: -len(site.computed))
 
     def _visit(self, source: FunctionSource, node: ast.Call) -> None:
         called = source.resolve(node.func)
         if not source.is_method and (problem := problem_of_call(called, node) or _problem_of_step(called)):
             raise WorkflowInvalid(problem, source.file, node.lineno)
-        if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS:
+        if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS or _is_foreign(node):
             return
         for policy in (policies := self._policies_of(source, node.func.value)):
-            for found in (possible := list(self._sites_of(source, node, node.func.attr, policy))):
+            constant = {name: value for name, value in policy.items() if value is not UNKNOWN}
+            for found in (possible := list(self._sites_of(source, node, node.func.attr, constant))):
+                found.computed = tuple(sorted(policy.keys() - constant.keys()))
                 if "undo" in policy:
                     found.variant = _undo_variant(source, node, found)
                 site = self._add(found, f"{self.own.name_of(source.file)}:{node.lineno}")
+                if site.method == "callback":
+                    name = callbacks.type_name(site.id)
+                    self.signals.append(SignalType(name, _hint(source, node, 0), source.file, node.lineno))
                 if len(policies) == len(possible) == 1:
                     site.certain_at = site.certain_at or (source.file, node.lineno)
                 for line in range(node.lineno, (node.end_lineno or node.lineno) + 1):
@@ -137,15 +155,17 @@ class CallSites:
 
     def is_context_call(self, source: FunctionSource, node: ast.Call) -> bool:
         """Return whether a call is that of a method of a workflow context."""
-        return isinstance(node.func, ast.Attribute) and bool(self._policies_of(source, node.func.value))
+        if not isinstance(node.func, ast.Attribute) or _is_foreign(node):
+            return False
+        return bool(self._policies_of(source, node.func.value))
 
     def _add(self, site: CallSite, location: str) -> CallSite:
         # Unlike ==, repr distinguishes True from 1.
-        content = site.method, site.target, site.data, site.policy, site.variant
+        content = site.method, site.target, site.data, site.policy, site.variant, site.computed
         known = self._by_content.setdefault(repr(content), site)
         if known is not site:
             return known
-        named = site.constants.get({"signal": "name", "child": "workflow_id"}.get(site.method, ""))
+        named = site.constants.get(_NAMED_BY.get(site.method, ""))
         base = site.target if site.method in ("call", "undo", COMPENSATION) else site.method
         site.id = base = named[:100] if isinstance(named, str) and named.isprintable() and named else base
         number = 1
@@ -216,15 +236,20 @@ class CallSites:
             yield _site(method, "approval", _keywords(source, node, "an approval"), policy)
         elif method == "signal":
             first = first or next((each.value for each in node.keywords if each.arg == "name"), None)
-            given = [*node.args[1:2], *(each.value for each in node.keywords if each.arg == "type")]
-            name, hint = _name(source, first), source.constant(given[0]) if given else None
-            hint = Any if hint is None or hint is UNKNOWN else hint
+            name, hint = _name(source, first), _hint(source, node, 1)
             self.signals.append(SignalType(None if name is UNKNOWN else name, hint, source.file, node.lineno))
             yield _site(method, "wait_signal", {"name": name}, policy)
-        elif method == "child":
+        elif method == "callback":
+            data = {"name": f"{callbacks.PREFIX}{{{{ item.id }}}}"}
+            variant = (repr(_hint(source, node, 0)),)
+            yield CallSite(method, "wait_signal", "wait_signal", data, policy, {}, None, variant=variant)
+            link = {"values": {"url": f'{{{{ link("{callbacks.PREFIX}" + item.id) }}}}'}}
+            yield CallSite("callback_url", "set", "set", link, policy, {}, None)
+        elif method in ("child", "start"):
             child = declaration_of(source.resolve(first)) if first else None
             name = child.name if child else _name(source, first)
-            yield _site(method, "sub_workflow", {"workflow_id": name, "inputs": UNKNOWN}, policy)
+            fields = {"workflow_id": name, "inputs": UNKNOWN} | ({"wait": False} if method == "start" else {})
+            yield _site(method, "sub_workflow", fields, policy)
         else:
             yield _site(
                 method, _STEP_TYPES[method], {"duration" if method == "sleep" else "inputs": UNKNOWN}, policy
@@ -368,6 +393,13 @@ def _name(source: FunctionSource, node: ast.expr | None) -> Any:
     return value if type(value) is str and "{{" not in value else UNKNOWN
 
 
+def _hint(source: FunctionSource, node: ast.Call, position: int) -> Any:
+    """Return the argument `type` of a call, or `Any` if it is missing or computed."""
+    given = [*node.args[position:], *(each.value for each in node.keywords if each.arg == "type")]
+    hint = source.constant(given[0]) if given else None
+    return Any if hint is None or hint is UNKNOWN else hint
+
+
 def _keywords(source: FunctionSource, node: ast.Call, what: str) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for each in node.keywords:
@@ -412,6 +444,11 @@ def _undo_variant(source: FunctionSource, node: ast.Call, site: CallSite) -> tup
     return tuple(sorted(names))
 
 
+def _is_foreign(node: ast.Call) -> bool:
+    """Return whether a call is a `start()` without a workflow, as on another object whose name ends with `context`."""
+    return last_name(node.func) == "start" and not node.args
+
+
 def _is_with_policy(node: ast.AST) -> bool:
     return (
         isinstance(node, ast.Call)
@@ -429,6 +466,7 @@ def _assigned_policies(source: FunctionSource) -> Iterator[tuple[str, ast.Call]]
 
 
 def _policy_of(source: FunctionSource, node: ast.Call) -> Policy:
+    """Return the policy of a `with_policy`, with `UNKNOWN` for each computed value."""
     policy = _keywords(source, node, "a policy")
     if "undo" in policy:
         given = next(
@@ -437,11 +475,14 @@ def _policy_of(source: FunctionSource, node: ast.Call) -> Policy:
         if (undo := step_declaration(given)) is None:
             raise WorkflowInvalid("the policy's undo must be a @step_type function", source.file, node.lineno)
         policy["undo"] = undo.name
+    computed = {each.arg for each in node.keywords if source.constant(each.value) is UNKNOWN}
     for name, value in policy.items():
-        if not _is_json(value):
+        if name in COMPUTABLE and name in computed:
+            policy[name] = UNKNOWN
+        elif not _is_json(value):
             text = (
                 f"the policy's {name} must be known at deployment; use a literal or a module-level constant, "
-                "and a finite number for a duration. "
+                f"and a finite number for a duration. Only {', '.join(COMPUTABLE)} can be computed. "
                 'To limit calls by one of their arguments, use a key such as "item.customer"'
             )
             raise WorkflowInvalid(text, source.file, node.lineno)

@@ -7,7 +7,7 @@ import random
 import sys
 import uuid
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
@@ -18,6 +18,8 @@ from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_comparison import ExactArguments
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
+from thaiyyal.workflows.callbacks import Callback, open_callback
+from thaiyyal.workflows.computed_policies import computed_text
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.durations import sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
@@ -86,8 +88,9 @@ class WorkflowContext:
     def with_policy(self, **policy: Any) -> WorkflowContext:
         """Return a context whose calls have this step policy, such as `retry={"max_attempts": 3}` or `queue="gpu"`.
 
-        The values must be literals or module-level constants. `undo` is a step that compensates the call if the
-        execution fails or is cancelled, or if the call is. It gets the values that the write used, and `result`.
+        The timeouts, `retry`, `queue` and `priority` can be computed. Other values must be literals or module-level
+        constants. `undo` is a step that compensates the call if the execution fails or is cancelled, or if the call is.
+        It gets the values that the write used, and `result`.
         """
         if undo := step_declaration(policy.get("undo")):
             policy["undo"] = undo.name
@@ -169,6 +172,21 @@ class WorkflowContext:
         self._run.activity.signal_requested(wait, sys._getframe(1))
         return wait
 
+    @overload
+    def callback(self) -> _Call[Callback[Any]]: ...
+    @overload
+    def callback(self, type: type[_R]) -> _Call[Callback[_R]]: ...
+    def callback(self, type: Any = None) -> _Call[Callback[Any]]:
+        """Create a signed link that accepts one request. Send its `url`, and await it for the payload as `type`."""
+        run, (wait, _, location) = self._run, self._prepare("callback", "wait_signal", {})
+        link = self._prepare("callback_url", "set", {})[0]
+        return open_callback(
+            run.seed,
+            lambda: run.calls,
+            lambda id: self._signal((wait, {"id": id}, location), type),
+            lambda id: run.call(link, {"id": id}, location),
+        )
+
     def approval(self, **fields: Any) -> _Call[Decision]:
         """Wait for a person's decision. The fields are those of an `approval` step, such as `title` and `approvers`."""
         return self._decision(self._prepare("approval", "approval", with_seconds(fields)))
@@ -184,6 +202,23 @@ class WorkflowContext:
 
         `workflow` is a `@workflow` function, or the ID of any registered workflow, optionally with `@` and a version.
         """
+        call, function = self._child_call("child", workflow, args, kwargs)
+        return self._await(call, function, "value")
+
+    @overload
+    def start(self, workflow: str, /, **inputs: Any) -> _Call[str]: ...
+    @overload
+    def start(
+        self, workflow: Callable[Concatenate[Any, _P], _Call[Any]], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _Call[str]: ...
+    def start(self, workflow: Any, /, *args: Any, **kwargs: Any) -> _Call[str]:
+        """Start a child like `child`, but return its execution ID at once. It continues however this execution ends."""
+        return self._await(self._child_call("start", workflow, args, kwargs)[0], None, "execution_id")
+
+    def _child_call(
+        self, method: str, workflow: Any, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[_Prepared, _Function | None]:
+        """Return the call that starts a child, and the child's function if that is known."""
         function = None
         if not isinstance(workflow, str):
             if (declared := declaration_of(workflow)) is None:
@@ -194,13 +229,17 @@ class WorkflowContext:
             raise TypeError(f"pass the inputs of {workflow} by name")
         if self._run.version > 1:
             kwargs.pop(EXACT_RESULT, None)  # The inputs may come from outside.
-        arguments = {"workflow_id": workflow, "inputs": kwargs}
+        arguments = {"workflow_id": workflow, "inputs": kwargs} | (
+            {"wait": False} if method == "start" else {}
+        )
         inputs = self._dump(function, kwargs, workflow)
-        exact = None if inputs is None else arguments | {"inputs": inputs | {EXACT_RESULT: True}}
-        call = self._prepare("child", "sub_workflow", arguments, exact)
+        if inputs is not None and method == "child":
+            inputs = inputs | {EXACT_RESULT: True}
+        exact = None if inputs is None else arguments | {"inputs": inputs}
+        call = self._prepare(method, "sub_workflow", arguments, exact, depth=3)
         if function is None and self._run.version > 1:
             refuse_changing_records(kwargs, "", workflow)
-        return self._await(call, function, "value")
+        return call, function
 
     def restart(self, /, **inputs: Any) -> NoReturn:
         """End this execution, and start a new one with an empty history. Inputs that are not given stay the same.
@@ -244,10 +283,16 @@ class WorkflowContext:
         return dump_arguments(function, arguments, target, self._run.generated.complete)
 
     def _prepare(
-        self, method: str, target: str, original: dict[str, Any], exact: dict[str, Any] | None = None
+        self,
+        method: str,
+        target: str,
+        original: dict[str, Any],
+        exact: dict[str, Any] | None = None,
+        *,
+        depth: int = 2,
     ) -> _Prepared:
-        """Return the site, the stored arguments and the source line of the caller's call."""
-        frame, sites = sys._getframe(2), self._run.sites
+        """Return the site, the stored arguments and the source line of the call that is `depth` frames up."""
+        frame, sites = sys._getframe(depth), self._run.sites
         arguments = stored_copy(original if exact is None else exact, f"an argument of {target}")
         if exact is not None:
             arguments = ExactArguments(arguments)
@@ -259,12 +304,15 @@ class WorkflowContext:
             if site.accepts(method, target, self._policy, arguments):
                 if self._run.version > 1 and (method == "undo" or site.compensation):
                     prepare_compensation(site, arguments)
+                if site.computed:
+                    values = computed_text({name: self._policy[name] for name in site.computed})
+                    site = replace(site, computed_values=values)
                 return site, arguments, f"{sites.own.name_of(file)}:{line}"
         raise StepFailed(
             f"this call of {target} was not found when the workflow was deployed. Write it as ctx.{method}(…) in the "
             "workflow function, or in a function or class that the workflow names. Name the context `ctx`, or annotate "
-            "its parameter as WorkflowContext. The call's policy, the name of an integration step, and module-level "
-            "values among its arguments must be constant",
+            "its parameter as WorkflowContext. The name of an integration step, and module-level "
+            "values in the call's policy and arguments must be constant",
             code="call_unknown",
             retryable=False,
         )
@@ -297,7 +345,8 @@ class WorkflowContext:
                 if self._run.version < 2:
                     raise
                 reason = error.__context__ if isinstance(error.__context__, ConversionError) else repr(error)
-                text = f"{location}: signal {arguments['name']} was rejected, and the function waits again: {reason}"
+                name = arguments.get("name", site.id)
+                text = f"{location}: signal {name} was rejected, and the function waits again: {reason}"
                 self._run.report_log("stderr", text, {})
             call = site, {**arguments, "follows_rejected_signal": True}, location
 

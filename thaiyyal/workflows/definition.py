@@ -56,6 +56,7 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
         names = [each for each in (site.id, site.target, site.constants.get("name")) if isinstance(each, str)]
         unused.difference_update(names)
         policy = {**site.policy, "undo": site.compensation.id} if site.compensation else site.policy
+        policy = {**policy, "computed": list(site.computed)} if site.computed else policy
         node |= {"policy": policy} if policy else {}
         node |= next(({"class": classes[each]} for each in names if each in classes), {})
         nodes.append(node)

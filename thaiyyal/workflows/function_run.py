@@ -73,8 +73,8 @@ class FunctionRun:
         self.started_at: Final[float] = request["started_at"]
         self.inputs: Final[dict[str, Any]] = dict(request["inputs"])
         self.generated: Final = GeneratedValues(request, lambda: self.received)
-        self._seed: str = request["seed"]
-        self._is_fork = self._seed != self.execution_id  # A fork inherits the seed and the first calls.
+        self.seed: Final[str] = request["seed"]
+        self._is_fork = self.seed != self.execution_id  # A fork inherits the seed and the first calls.
         self._random: Random | None = None
         self._recorded: list[list[Any]] = request["calls"]
         self._recorded_events: int = request["received"]
@@ -88,6 +88,7 @@ class FunctionRun:
         self.new_calls: list[list[Any]] = []
         self.new_cancellations: list[list[int]] = []
         self.new_repeats: list[list[int]] = []
+        self.new_policies: list[list[Any]] = []
         self._writes: Final = RepeatedWrites()
         self._cancelled: set[int] = set()  # during a replay
         self.outcome = ""
@@ -243,13 +244,13 @@ class FunctionRun:
     @property
     def random(self) -> Random:
         """The function's random number generator."""
-        self._random = self._random or Random(self._seed)  # noqa: S311 - it must replay
+        self._random = self._random or Random(self.seed)  # noqa: S311 - it must replay
         return self._random
 
     @cached_property
     def library_random(self) -> Random | None:
         """The generator that replaces the shared one of `random` for libraries. It leaves `ctx.random()` unchanged."""
-        return Random(f"{self._seed} libraries") if self.version > 1 else None  # noqa: S311
+        return Random(f"{self.seed} libraries") if self.version > 1 else None  # noqa: S311
 
     def _refuse(self) -> None:
         """Unwind an abandoned function that makes a call. If it catches that again and again, let the call hang."""
@@ -266,6 +267,8 @@ class FunctionRun:
         step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
         if number >= len(self._recorded):
             self.new_calls.append([step, arguments, location, self.received])
+            if site.computed_values:
+                self.new_policies.append([number, site.computed_values])
         elif not self._repeats(recorded := self._recorded_call(number), step, arguments):
             self._recorded[number] = recorded
             now, before = describe_call(step, arguments), describe_call(*recorded[:2])
@@ -303,7 +306,7 @@ class FunctionRun:
         is_signal = site.type == SIGNAL_TYPE
         if is_signal and self.supervisor.restart:  # The next execution gets the signal.
             return await self.activity.wait_for_call(future, site, location, -1)
-        name = arguments["name"] if is_signal else ""
+        name = arguments.get("name", "") if is_signal else ""
         if is_signal:
             self._return_unwanted_signals(name)
         number = self.issue(site, arguments, location)

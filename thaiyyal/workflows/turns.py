@@ -30,6 +30,7 @@ commands, and none of its calls is running, the response is `{"result": …}` or
 - `first_call`, and `calls`: `[step, arguments, location, events received before]` for each new call.
 - `cancelled`: `[call, events received before]` for each newly cancelled call.
 - `repeats`, if there are any: `[call, earlier call]` for each new call that repeats a write with the policy `undo`.
+- `policies`, if there are any: `[call, JSON object]` for each new call whose policy has computed values.
 - `held_signals`: the ended calls whose signal the function has not looked at. Cancelling one gives its signal back.
 - `cut_offs`: `[location, step, signal, number of tasks]` for the unfinished tasks, once the function has ended or
   restarts. `step` and `signal` are the step IDs of its call and of the signal that it was handling, or "".
@@ -128,6 +129,8 @@ class TurnHandler:
             response["generated"], run.generated.new = run.generated.new, []
         if run.new_repeats:
             response["repeats"], run.new_repeats = run.new_repeats, []
+        if run.new_policies:
+            response["policies"], run.new_policies = run.new_policies, []
         run.new_cut_offs = []
         if len(self._sessions) > sessions_max:
             self._sessions.pop(next(iter(self._sessions))).run.discard()

@@ -55,7 +55,9 @@ class TaskMetrics:
         self._series: dict[_Pair, TaskSeries] = {}
 
     def _find(self, program: Program, segment: int) -> TaskSeries:
-        pair = (program.queues[segment], program.last_types[segment])
+        policy = program.policies[segment]
+        queue = OTHER if policy is not None and "queue" in policy.computed else program.queues[segment]
+        pair = (queue, program.last_types[segment])
         if pair not in self._series and len(self._series) >= PAIRS_MAX:
             pair = (OTHER, OTHER)
         series = program.series[segment] = self._series.setdefault(pair, TaskSeries(pair[1]))

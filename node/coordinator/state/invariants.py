@@ -230,7 +230,9 @@ def _check_execution(
             if attempt.stage == Stage.ACTIVE:
                 active += 1
                 if program.writes[segment]:
-                    granted[program.queues[segment]] = granted.get(program.queues[segment], 0) + 1
+                    granted[attempt.queue or program.queues[segment]] = (
+                        granted.get(attempt.queue or program.queues[segment], 0) + 1
+                    )
             elif attempt.stage == Stage.CHILD and execution.ending:
                 active += 1
             elif attempt.stage == Stage.LOOP:
@@ -239,7 +241,9 @@ def _check_execution(
                 parked += 1
                 if attempt.stage == Stage.QUEUED:
                     assert program.writes[segment]
-                    queued[program.queues[segment]] = queued.get(program.queues[segment], 0) + 1
+                    queued[attempt.queue or program.queues[segment]] = (
+                        queued.get(attempt.queue or program.queues[segment], 0) + 1
+                    )
             if attempt.stage in (Stage.TIMER, Stage.BACKOFF):
                 assert attempt.due > 0
             if attempt.stage == Stage.SIGNAL:

@@ -219,7 +219,7 @@ class State(TableOwner):
 
                 if program.writes[segment] and attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
                     counts = self.granted if attempt.stage == Stage.ACTIVE else self.queued
-                    queue = program.queues[segment]
+                    queue = attempt.queue or program.queues[segment]
                     counts[queue] = counts.get(queue, 0) + 1
 
     def remove_loaded(self, execution: Execution) -> None:
@@ -242,7 +242,7 @@ class State(TableOwner):
                     self.breakers.unpark(attempt.name, (execution.number, segment, scope.path, execution.id))
                 if program.writes[segment] and attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
                     counts = self.granted if attempt.stage == Stage.ACTIVE else self.queued
-                    decrement_count(counts, program.queues[segment])
+                    decrement_count(counts, attempt.queue or program.queues[segment])
 
     def count_live(self, tenant: str, executions: int, size: int, *, is_child: bool = False) -> None:
         """Adjust a tenant's number of live executions and the bytes that they hold."""

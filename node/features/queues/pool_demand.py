@@ -147,7 +147,7 @@ class PoolDemandTracker:
     def _requirements_of(self, ready: ReadyAttempt) -> _Requirements:
         required, _ = self._dispatcher.labels_for(ready)
         return _Requirements(
-            ready.program.queues[ready.attempt.segment],
+            ready.attempt.queue or ready.program.queues[ready.attempt.segment],
             tuple(sorted(node_labels(required).items())),
             size_of(ready.program, ready.attempt),
             NON_PREEMPTIBLE_LABEL in required,

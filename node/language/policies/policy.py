@@ -26,6 +26,7 @@ from node.language.policies.regions import REGION, checked_region, regions_max
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from thaiyyal.api.workflows.names import split_name
+from thaiyyal.workflows.computed_policies import COMPUTABLE
 
 attempts_max: Final = 1_000_000
 seconds_max: Final = 366 * 86_400.0
@@ -39,7 +40,7 @@ key_chars_max: Final = 1000
 batch_size_max: Final = 10_000
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """The flow control fields. They need language version 2, because their keys are version 2 expressions."""
-V2_FIELDS: Final = (*FLOW_FIELDS, "hedge", "undo", "undo_if_in_doubt")
+V2_FIELDS: Final = (*FLOW_FIELDS, "hedge", "undo", "undo_if_in_doubt", "computed")
 KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
 """The names that every key can read. A key in a loop body can also read `item`."""
 
@@ -88,7 +89,7 @@ def parse_policy(data: Any) -> StepPolicy:
     """Parse a step policy. Raises `PolicyInvalid` for unknown fields, wrong types and out-of-range values."""
     if not isinstance(data, dict):
         raise PolicyInvalid("", "must be an object")
-    _reject_unknown_fields(data, STEP_FIELDS, "", _STEP_ADVICE)
+    _reject_unknown_fields({name: 0 for name in data if name != "computed"}, STEP_FIELDS, "", _STEP_ADVICE)
     effect = data.get("effect")
     if effect not in (None, "pure", "read", "write"):
         raise PolicyInvalid("effect", f"must be pure, read or write, not {effect!r}")
@@ -127,7 +128,26 @@ def parse_policy(data: Any) -> StepPolicy:
         resources=_parse_resources(data["resources"]) if data.get("resources") is not None else None,
         undo=undo,
         undo_if_in_doubt=_flag(data, "undo_if_in_doubt"),
+        computed=_parse_computed(data),
     )
+
+
+def _parse_computed(policy: Mapping[str, Any]) -> tuple[str, ...]:
+    """Parse the names of the fields that a workflow function computes. Deployment writes them."""
+    names = policy.get("computed", [])
+    if (
+        type(names) is not list
+        or len(names) > len(COMPUTABLE)
+        or any(each not in COMPUTABLE for each in names)
+    ):
+        raise PolicyInvalid("computed", f"can list only {', '.join(COMPUTABLE)}")
+    if given := sorted(policy.keys() & names):
+        raise PolicyInvalid(given[0], "cannot be both constant and computed; remove one")
+    if "queue" in names and policy.get("resources") is not None:
+        raise PolicyInvalid(
+            "queue", "must be constant in a step with resources, which the nodes of its queue must have"
+        )
+    return tuple(names)
 
 
 class WorkflowPolicy(NamedTuple):

@@ -151,7 +151,7 @@ def test_only_the_authors_own_text_is_a_template(drive):
         ("write(1)", "ctx.call(write"),
         ("await ctx.call(main)", "ctx.child()"),
         ("await ctx.call('delay', duration=1)", "ctx.sleep()"),
-        ("await ctx.with_policy(queue=text).call(write, 1)", "queue"),
+        ("await ctx.with_policy(region=text).call(write, 1)", "region"),
         ("await ctx.call('http', **text)", "**"),
     ],
 )

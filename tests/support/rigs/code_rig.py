@@ -23,6 +23,7 @@ from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.scopes import scope_at
 from node.language import codec
 from node.language.loading.loader import load
+from node.language.mocks.sample_steps import sample_link
 from node.language.packages.descriptions import PackageDescription
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_segment
@@ -131,7 +132,7 @@ class CodeDriver(SagaDriver):
                 raise StepFailed(failed.message, code=failed.code, retryable=failed.retryable) from None
 
         try:
-            run_segment(plan, task, Services(call_package=call_package)).send(None)
+            run_segment(plan, task, Services(call_package=call_package, link=sample_link)).send(None)
         except StopIteration as done:
             return done.value
         raise AssertionError("no step of this driver awaits anything")

@@ -19,6 +19,7 @@ from thaiyyal.workflows.tasks.lines import task_lines
 SIGNAL_TYPE: Final = "wait_signal"
 cut_offs_max: Final = 20
 """The number of different source lines at which unfinished tasks are reported when a function ends."""
+_FINISHED: Final = ("call", "child", "start")
 _WAITS_FOR_OTHERS: Final = ("wait", "_wait", "wait_for", "TaskGroup._aexit", "Queue.get", "Queue.join")
 
 
@@ -101,9 +102,7 @@ class TaskActivity:
         A retry has the other results at once, so the function could otherwise end before such a call has run again.
         """
         for task in self._retrying if error is None or isinstance(error, RestartRequested) else ():
-            while (
-                task.call is not None and task.call[0].method in ("call", "child") and not task.cancelling()
-            ):
+            while task.call is not None and task.call[0].method in _FINISHED and not task.cancelling():
                 await asyncio.wait([task._fut_waiter])  # type: ignore[attr-defined]
 
     def next_event(self) -> None:

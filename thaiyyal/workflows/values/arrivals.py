@@ -17,6 +17,7 @@ from thaiyyal.contract.conversion.shapes import ARRAYS, Shape, shape_of
 from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.type_hints import Json
 from thaiyyal.workflows.call_sites import call_sites_of
+from thaiyyal.workflows.callbacks import type_name
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import unguarded
@@ -53,7 +54,10 @@ def _input_shapes(declared: DeclaredWorkflow) -> _InputShapes:
 def _signal_shapes(declared: DeclaredWorkflow, name: str | None) -> list[Shape]:
     """Return the types with which the function may read a signal. For None, the name is none of the constant ones."""
     sites = call_sites_of(declared).signals
-    return [shape_of(each.hint) for each in sites if each.name in (name, None)]
+    is_callback = any(name == type_name(each.id) for each in call_sites_of(declared).all)
+    return [
+        shape_of(each.hint) for each in sites if each.name == name or (each.name is None and not is_callback)
+    ]
 
 
 def declared_types(declared: DeclaredWorkflow) -> Json:

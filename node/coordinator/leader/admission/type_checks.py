@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, Protocol
 
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import StartRequest
+from node.coordinator.leader.operations.callbacks import is_callback, payload_type_name
 from node.coordinator.leader.operations.signal_steps import SignalSteps
 from node.coordinator.replica import Replica
 from node.coordinator.run.approvals.decisions import APPROVAL
@@ -105,6 +106,8 @@ class TypeChecks:
         """Raise RequestInvalid if the function of an execution would reject the payload of a signal."""
         definition = self._replica.state.definitions[x.plan]
         awaited = self._signal_steps.awaited(x.plan) or ()
+        if is_callback(definition.program, name):
+            awaited, name = (), payload_type_name(x, name)
         if definition.program.function_segment >= 0 and not any(
             each.type == APPROVAL and each.may_wait_for(name) for each in awaited
         ):

@@ -28,6 +28,7 @@ from node.coordinator.leader.operations.approver_checks import (
     is_via_signed_link,
     not_an_approver_error,
 )
+from node.coordinator.leader.operations.callbacks import is_callback, is_callback_open
 from node.coordinator.leader.operations.decision_validation import check_decision
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
 from node.coordinator.leader.operations.signal_steps import SignalSteps
@@ -223,6 +224,11 @@ class SignalHandler:
                 raise Conflict(f"the approvers of execution {x.id} cannot be read from its definition")
             return _ValidatedSignal(payload, None, None)
         now = list(waiting_for(x, name))
+        if is_callback(program, name):
+            if not is_callback_open(x, program, name):
+                text = f"{name} of execution {x.id} has already been answered or cancelled"
+                raise RequestInvalid(text, code="not_waiting", status=409)
+            return _ValidatedSignal(payload, waiting_attempt_key(*now[0]) if now else None, None)
         known = {each.segment: each for each in awaited}
         if at is not None:
             meant = {each.segment for each in awaited if each.step == at[0]}

@@ -172,7 +172,7 @@ class Dispatcher:
     def may_skip_queue(self, ready: ReadyAttempt, worker: Worker) -> bool:
         """Return whether an attempt without side effects may go to this worker, because nothing would delay it."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
-        queue, state = program.queues[segment], self._replica.state
+        queue, state = ready.attempt.queue or program.queues[segment], self._replica.state
         for decorator in state.extensions[TaskDecorator]:
             if state.more[decorator.table]:
                 return False
@@ -211,7 +211,7 @@ class Dispatcher:
         if ready.execution.retry_state is not None and self._take_late_result(ready):
             return
         self._enqueue(ready, again=again)
-        policy = ready.program.policies[ready.attempt.segment]
+        policy = ready.attempt.policy or ready.program.policies[ready.attempt.segment]
         if policy is not None and policy.schedule_to_start_s is not None:
             waited = self._cluster_clock.now() - ready.attempt.since
             self._set_start_deadline(key_of(ready), max(policy.schedule_to_start_s - waited, 0.0))
@@ -268,10 +268,12 @@ class Dispatcher:
 
     def _enqueue(self, ready: ReadyAttempt, *, again: bool = False, anew: bool = False) -> None:
         program, segment, tenant = ready.program, ready.attempt.segment, ready.execution.tenant
-        priority = program.priorities[segment]
+        priority = (
+            program.priorities[segment] if ready.attempt.policy is None else ready.attempt.policy.priority
+        )
         if priority is None:
             priority = ready.execution.priority
-        queue, state = program.queues[segment], self._replica.state
+        queue, state = ready.attempt.queue or program.queues[segment], self._replica.state
         is_plain = self._is_plain and not anew and segment != program.function_segment
         if is_plain and program.policies[segment] is None:
             pin = program.segments[segment].package
@@ -485,8 +487,8 @@ class Dispatcher:
                 program, segment = ready.program, ready.attempt.segment
                 self.metrics.record_dispatch(program, ready.attempt, now - ready.attempt.since)
                 if ready.execution.trace and self.on_dispatched is not None:
-                    self.on_dispatched(ready, program.queues[segment], now)
-                policy = program.policies[segment]
+                    self.on_dispatched(ready, ready.attempt.queue or program.queues[segment], now)
+                policy = ready.attempt.policy or program.policies[segment]
                 if policy is not None:
                     if policy.schedule_to_start_s is not None:
                         self._clear_start_deadline(key_of(ready))
@@ -566,7 +568,7 @@ class Dispatcher:
 
     def watch_heartbeats(self, ready: ReadyAttempt) -> None:
         """Start monitoring the attempt's heartbeats, if its step requires them."""
-        policy = ready.program.policies[ready.attempt.segment]
+        policy = ready.attempt.policy or ready.program.policies[ready.attempt.segment]
         if policy is not None and policy.heartbeat_s is not None:
             now = self._loop.time()
             self.heartbeats.watch(key_of(ready), policy.heartbeat_s, now)
@@ -641,7 +643,8 @@ class Dispatcher:
     def frame(self, ready: ReadyAttempt, now: float, early: CallEvent | None = None) -> TaskFrame:
         """Build the task frame that is sent to the worker. `early` is as in `task_for`."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
-        deadline = program.timeouts[segment]
+        computed = ready.attempt.policy
+        deadline = program.timeouts[segment] if computed is None else computed.timeout_s
         if (
             x.deadline and program.language_version == 1
         ):  # A `deadline` of version 2 lets running writes finish.
@@ -663,7 +666,12 @@ class Dispatcher:
             if state.more[decorator.table]:
                 task = decorator.decorate(task, ready, state, now)
         grace_s = 0.0
-        if ready.attempt.failures >= program.unrepeatable_from[segment] and state.level >= LEVEL_0_24:
+        is_last_try = (
+            ready.attempt.failures >= program.unrepeatable_from[segment]
+            if computed is None
+            else is_unrepeatable(program, ready.attempt)
+        )
+        if is_last_try and state.level >= LEVEL_0_24:
             grace_s = math.inf
             if not may_outlast_grace(x, program, segment):
                 grace_s = max(state.limits.write_grace_s - state.limits.worker_lease_s, 0.0)

@@ -185,7 +185,7 @@ class HedgeController:
         if not self._replica.state.tenant_homes.serves(ready.execution.tenant):
             return False
         program, segment = ready.program, ready.attempt.segment
-        queue = program.queues[segment]
+        queue = ready.attempt.queue or program.queues[segment]
         if queue in self._replica.state.paused_queues or self._breakers.has_active_breaker(ready):
             return False
         key = key_of(ready)

@@ -136,7 +136,7 @@ class DrainDeadlines:
     def _has_other_worker(self, ready: ReadyAttempt, leaving: Worker) -> bool:
         """Return whether another node could run the attempt, now or when it has free capacity."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
-        queue = program.queues[segment]
+        queue = ready.attempt.queue or program.queues[segment]
         if x.paused is not None or queue in self._scheduler.paused_queues:
             return False
         required, _ = self._leader.dispatcher.labels_for(ready)

@@ -46,7 +46,7 @@ def _recall_queued(leader: Leader, worker: Worker, now: float) -> None:
             continue
         if not free:
             continue
-        lane = ready.program.queues[key[1]], *leader.dispatcher.labels_for(ready), None
+        lane = ready.attempt.queue or ready.program.queues[key[1]], *leader.dispatcher.labels_for(ready), None
         queue, required, preferred, _ = with_recorded_python(lane, workers)
         score = preference_score(worker.labels, preferred)
         for other in free:

@@ -363,8 +363,11 @@ class ReportHandler:
         return state.handed.has(key) and state.tenant_homes.serves(state.executions[key[0]].tenant)
 
     def _requires_heartbeats(self, key: AttemptKey) -> bool:
-        program = self._replica.state.definitions[self._replica.state.executions[key[0]].plan].program
-        policy = program.policies[key[1]]
+        x = self._replica.state.executions[key[0]]
+        program = self._replica.state.definitions[x.plan].program
+        scope = scope_at(x, program, key[1], key[2])
+        attempt = scope.attempts.get(key[1]) if scope is not None else None
+        policy = (attempt.policy if attempt is not None else None) or program.policies[key[1]]
         return policy is not None and policy.heartbeat_s is not None
 
     def handle_loss(

@@ -42,8 +42,8 @@ class TakeoverVerdict:
         for ready in self.not_running:
             program, segment = ready.program, ready.attempt.segment
             if program.writes[segment]:
-                counts[program.queues[segment]] += 1
-                if counts[program.queues[segment]] > write_window:
+                counts[ready.attempt.queue or program.queues[segment]] += 1
+                if counts[ready.attempt.queue or program.queues[segment]] > write_window:
                     above.add(key_of(ready))
         return above
 

@@ -40,6 +40,8 @@ def rewound(
         for call in history.calls
         if call.after <= point
     ]
+    for call in () if reuses_later_results else calls:
+        call.detached = ""
     events = history.events[: max(point, 0)]
     received = min(point, history.received)
     if reuses_later_results:

@@ -69,6 +69,9 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
     for number, _ in turn.cancelled:
         if not 0 <= number < len(history.calls) + len(turn.calls):
             return _MISMATCH
+    for number, _ in turn.policies:
+        if not 0 <= number - len(history.calls) < len(turn.calls):
+            return _MISMATCH
     for number, first in turn.repeats:
         if not 0 <= first < number or not 0 <= number - len(history.calls) < len(turn.calls):
             return _MISMATCH
@@ -172,6 +175,8 @@ def _record_calls(t: Transition, x: Execution, history: CallHistory, spawn: Spaw
         t.retain_payloads(x, item)
     for number, first in turn.repeats:
         history.calls[number].repeats = first
+    for number, policy in turn.policies:
+        history.calls[number].policy = policy
     t.count_bytes(x, size)
 
 

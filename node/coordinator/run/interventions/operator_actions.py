@@ -59,7 +59,7 @@ def pause_ready_attempts(t: Transition, x: Execution, program: Program) -> None:
                 continue
             t.fx.held.append((x.id, segment, scope.path, attempt.number))
             if attempt.stage == Stage.QUEUED:
-                decrement_count(t.state.queued, program.queues[segment])
+                decrement_count(t.state.queued, attempt.queue or program.queues[segment])
                 attempt.stage = Stage.HELD
                 t.mark_slot_changed(x, scope, segment)
                 attempt.since = t.now
@@ -165,7 +165,7 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
                 t.fx.cancels.append((x.id, segment, scope.path, attempt.number))
                 if program.writes[segment]:
                     counts = t.state.granted if stage == Stage.ACTIVE else t.state.queued
-                    decrement_count(counts, program.queues[segment])
+                    decrement_count(counts, attempt.queue or program.queues[segment])
                 if stage == Stage.ACTIVE:
                     note_error(t, x, program, scope, attempt, None)
             elif attempt.due:
@@ -227,7 +227,7 @@ def supply_result(
         leave_active(t, x, program, attempt)
     else:
         if attempt.stage == Stage.QUEUED:
-            decrement_count(t.state.queued, program.queues[segment])
+            decrement_count(t.state.queued, attempt.queue or program.queues[segment])
         if attempt.stage == Stage.SIGNAL:
             close_approval(t, x, program, scope, attempt, DECIDED, value)
         unpark(t, x, scope, attempt, fired=False)

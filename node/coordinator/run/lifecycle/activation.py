@@ -6,6 +6,7 @@ from sys import intern
 
 from msgspec.structs import replace
 
+from node.coordinator.run.calls.computed_policies import set_computed_policy
 from node.coordinator.run.calls.rewind import begin_function
 from node.coordinator.run.lifecycle.attempts import park
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
@@ -189,6 +190,8 @@ def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, atte
     may have run.
     """
     attempt.since = t.now
+    if attempt.policy is not None or attempt.segment in program.computed:
+        set_computed_policy(x, program, scope, attempt)
     if scope.kept:
         restore_outcome(t, scope, attempt)
     if x.paused is not None or x.is_migrating:
@@ -228,7 +231,7 @@ def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope,
         park(t, x, scope, attempt, Stage.TIMER)
         return
     if program.writes[attempt.segment]:
-        queue = program.queues[attempt.segment]
+        queue = attempt.queue or program.queues[attempt.segment]
         granted = t.state.granted.get(queue, 0)
         is_full = granted >= t.state.limits.write_window or queue in t.state.queued or None
         if (is_full or t.recorder.answers) and t.recorder.record_lookup(
@@ -247,7 +250,7 @@ def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope,
 
 def grant_write(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Allow a write that was beyond the write window to be dispatched."""
-    queue = program.queues[attempt.segment]
+    queue = attempt.queue or program.queues[attempt.segment]
     x.parked -= 1
     decrement_count(t.state.queued, queue)
     x.active += 1

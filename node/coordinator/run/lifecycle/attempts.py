@@ -44,7 +44,7 @@ def leave_active(t: Transition, x: Execution, program: Program, attempt: Attempt
     x.active -= 1
     attempt.heartbeat_at = None
     if program.writes[attempt.segment]:
-        decrement_count(t.state.granted, program.queues[attempt.segment])
+        decrement_count(t.state.granted, attempt.queue or program.queues[attempt.segment])
 
 
 def park(t: Transition, x: Execution, scope: Scope, attempt: Attempt, stage: Stage) -> None:

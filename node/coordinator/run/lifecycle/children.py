@@ -74,10 +74,16 @@ def start_child(
 
     Returns True if the step now waits for that execution.
     """
+    call = x.calls.calls[scope.path[0]] if x.calls is not None and scope.body == program.call_body else None
+    if call is not None and call.detached:  # The call was stopped after the start, and is now retried.
+        resume_step(t, x, program, scope, attempt, STARTED + codec.encode(call.detached))
+        return False
     response = t.read_external(LookupKind.CHILD, _accept_child, x, scope, attempt, wait)
     if isinstance(response, bytes):
         if response.startswith(STARTED):
             child_id = codec.decode(response.removeprefix(STARTED))
+            if call is not None and t.state.level >= LEVEL_0_24:
+                call.detached = child_id
             step = program.first_steps[attempt.segment]
             entry = operation_entry(t.now, "child_started", path=scope.path, step=step, child=child_id)
             add_journal_entry(t, x, program, scope, entry)

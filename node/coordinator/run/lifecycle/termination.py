@@ -106,7 +106,7 @@ def stop_attempt(
     if child_id is not None:
         await_child_in_cleanup(t, x, program, scope, attempt)
     if attempt.stage == Stage.QUEUED:
-        decrement_count(t.state.queued, program.queues[segment])
+        decrement_count(t.state.queued, attempt.queue or program.queues[segment])
     may_continue = not attempt.is_cancelled and (x.ending != "cancelled" or _is_continuable_child(t, x))
     if attempt.loop is not None and may_continue:
         save_loop_progress(t, x, scope, attempt, attempt.loop)

@@ -39,6 +39,6 @@ def resume_timeout(t: Transition, x: Execution) -> None:
 
 def start_step_timeout(t: Transition, program: Program, attempt: Attempt) -> None:
     """Start a step's `timeout_s` at its first wait."""
-    timeout_s = program.timeouts[attempt.segment]
+    timeout_s = program.timeouts[attempt.segment] if attempt.policy is None else attempt.policy.timeout_s
     if timeout_s is not None and not attempt.expires:
         attempt.expires = t.now + timeout_s

@@ -212,7 +212,8 @@ def fire_timer(t: Transition, x: Execution, program: Program, scope: Scope, atte
 def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Fail a waiting step that has exceeded its `timeout_s`."""
     node = program.last_steps[attempt.segment]
-    limit = format_duration(round((program.timeouts[attempt.segment] or 0.0) * 1e9))
+    timeout_s = program.timeouts[attempt.segment] if attempt.policy is None else attempt.policy.timeout_s
+    limit = format_duration(round((timeout_s or 0.0) * 1e9))
     error = StepError("timeout", f"the step did not end within {limit}", node)
     if attempt.loop is not None:
         attempt.due = 0.0

@@ -95,7 +95,7 @@ def create_dead_letter(
         path=path,
         step=step,
         step_type=program.plan.step_types[program.segments[segment].steps[-1]],
-        queue=program.queues[segment],
+        queue=attempt.queue or program.queues[segment],
         workflow_id=x.workflow_id,
         workflow_version=x.workflow_version,
         tenant=x.tenant,

@@ -69,7 +69,7 @@ def fail_attempt(
     is_loop: bool = False,
 ) -> None:
     """Retry a failed attempt if its policy allows, and otherwise fail the step. The attempt is no longer active."""
-    policy = program.retries[attempt.segment]
+    policy = program.retry_of(attempt.segment, attempt.policy)
     is_repeatable = program.segments[attempt.segment].repeatable
     is_unreachable = is_repeatable and is_still_unreachable(attempt, error)
     expiry = repeat_expiry(x, program, scope, attempt)

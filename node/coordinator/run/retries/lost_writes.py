@@ -6,7 +6,7 @@ from typing import Final
 
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
-from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.program import Program, unrepeatable_from
 from node.coordinator.state.executions.retry_state import LostWrite, lost_key, place_key
 from node.coordinator.state.executions.scopes import scope_at
 
@@ -16,7 +16,8 @@ WORKER_UNREACHABLE: Final = frozenset({"worker_lost", "coordinator_changed"})
 
 def is_unrepeatable(program: Program, attempt: Attempt) -> bool:
     """Return whether the attempt is a write that no other attempt follows automatically if its worker is lost."""
-    return attempt.failures >= program.unrepeatable_from[attempt.segment]
+    retry = program.retry_of(attempt.segment, attempt.policy)
+    return attempt.failures >= unrepeatable_from(program.segments[attempt.segment], retry)
 
 
 def may_outlast_grace(x: Execution, program: Program, segment: int) -> bool:

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.msgpack import Encoder
 
+from node.language.messages import StepPolicy
 from node.values.references import array_of
 
 NEVER: Final = -1
@@ -41,6 +42,8 @@ class Call(Struct, array_like=True, gc=False):
     keys: dict[str, str] | None = None  # the policy keys of its item, by expression
     is_retried: bool = False  # its failure ended an execution that was then retried; from feature level 21 on
     repeats: int = NEVER  # the first write with `undo` that had its step type and arguments; from level 21 on
+    policy: StepPolicy | None = None  # the values that the function has computed; from level 21 on
+    detached: str = ""  # the child that it has started without waiting for it; from level 21 on
 
 
 class CallEvent(Struct, array_like=True, frozen=True, gc=False):

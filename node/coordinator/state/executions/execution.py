@@ -23,7 +23,7 @@ from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import Ancestor
 from node.coordinator.state.resources.workflows import NO_DRAW
-from node.language.messages import Spawn, StepError
+from node.language.messages import Spawn, StepError, StepPolicy
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
 AttemptKey = tuple[str, int, tuple[int, ...], int]  # (execution, segment, loop path, attempt)
@@ -241,6 +241,9 @@ class Attempt(Struct, array_like=True):
     is_cancelled: bool = False  # it or its loop is in a cancelled part
     signal: str = ""  # the name of the signal in `resume`, which is returned if the step is cancelled
     heartbeat_at: float | None = None  # set while `heartbeat` is from the running attempt; from level 21 on
+    # These replace the policy and the queue of its step, if a function has computed values. From level 21 on.
+    policy: StepPolicy | None = None
+    queue: str = ""
 
     def take_used(self) -> bytes | None:
         """Return and clear `used`, for the journal entry that ends the attempt."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from typing import Any, Final, NamedTuple
 
-from node.language.messages import BodyPlan, Concurrency, ControlPlan, RetryPolicy, SegmentPlan
+from node.language.messages import BodyPlan, Concurrency, ControlPlan, RetryPolicy, SegmentPlan, StepPolicy
 from node.language.policies.policy import uses_item
 from node.values.policy_keys import BUSINESS_KEY_PREFIX
 
@@ -74,7 +74,8 @@ def _item_key(text: str | None) -> str:
     return text if text is not None and uses_item(text) else ""
 
 
-def _unrepeatable_from(segment: SegmentPlan, retry: RetryPolicy) -> float:
+def unrepeatable_from(segment: SegmentPlan, retry: RetryPolicy) -> float:
+    """Return the value of `Program.unrepeatable_from` for a segment with this retry policy."""
     if segment.effect != "write":
         return math.inf
     if "outcome_unknown" in retry.non_retryable:
@@ -103,6 +104,7 @@ class Program:
         "call_body",
         "call_segments",
         "chooses",
+        "computed",
         "costs_s",
         "delays_s",
         "destinations",
@@ -178,6 +180,8 @@ class Program:
         self.step_sets: Final = tuple(frozenset(segment.steps) for segment in plan.segments)
         self.policies: Final = tuple(segment.policy for segment in plan.segments)
         self.queues: Final = tuple((p.queue if p else None) or "default" for p in self.policies)
+        self.computed: Final = frozenset(at for at, p in enumerate(self.policies) if p and p.computed)
+        """The segments whose attempts can have a policy and a queue of their own (`Attempt.policy`)."""
         self.queue_names: Final = frozenset(self.queues)
         self.priorities: Final = tuple(p.priority if p else None for p in self.policies)
         self.timeouts: Final = tuple(p.timeout_s if p else None for p in self.policies)
@@ -188,7 +192,7 @@ class Program:
         )
         self.retries: Final = tuple((p.retry if p else None) or _ONE_ATTEMPT for p in self.policies)
         self.unrepeatable_from: Final = tuple(
-            map(_unrepeatable_from, plan.segments, self.retries, strict=True)
+            map(unrepeatable_from, plan.segments, self.retries, strict=True)
         )
         """The number of failures from which each segment is a write that nothing repeats if its worker is lost."""
         self.keys: Final = key_expressions(plan)
@@ -335,6 +339,10 @@ class Program:
             cost_s += (known_s - cost_s) * _COST_DECAY
         self.costs_s[segment] = cost_s
         self.awaits[segment] = is_io
+
+    def retry_of(self, segment: int, computed: StepPolicy | None) -> RetryPolicy:
+        """Return the retry policy of an attempt, given its `Attempt.policy`."""
+        return (computed.retry if computed else None) or self.retries[segment]
 
     def may_only_wait(self, segment: int, *, is_adopted: bool) -> bool:
         """Return whether a task is async, or is an earlier leader's and of a kind that this one has not seen end."""

@@ -201,7 +201,7 @@ def _claim_at(
         return slot_key(x, scope, rule), (x.number, segment, path, x.id), None
     if attempt.stage != waiting:
         return None
-    priority = program.priorities[segment]
+    priority = program.priorities[segment] if attempt.policy is None else attempt.policy.priority
     urgent = -(x.priority if priority is None else priority)
     return slot_key(x, scope, rule), None, (urgent, attempt.since, x.number, segment, path, x.id)
 

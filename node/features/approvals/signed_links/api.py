@@ -232,7 +232,7 @@ async def _send(call: Call, claims: LinkClaims) -> None:
     _set_link_caller(call, claims, target)
     key = f"link/{signal}/{digest}"
     try:
-        await refuse_rounded_decimals(call, body, payload, signal=signal, execution_id=id)
+        await refuse_rounded_decimals(call, body, payload, signal=target.type_name or signal, execution_id=id)
         step, path = claims.round or ("", ())
         await call.call_leader(SendSignalToStep(id, signal, payload, key, step, path, digest=content))
     except (Conflict, RequestInvalid) as error:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
+from node.coordinator.leader.operations.callbacks import is_callback, is_callback_open, payload_type_name
 from node.coordinator.run.approvals.decisions import (
     APPROVAL,
     has_ended_round,
@@ -35,6 +36,7 @@ class SignedLinkTarget(Struct, frozen=True, array_like=True):
     tenant: str
     takes: AcceptedInput
     is_marked: bool = False
+    type_name: str = ""  # See `payload_type_name`.
 
 
 class FindLinkTenant(Query[str], frozen=True):
@@ -100,6 +102,7 @@ class GetSignalLinkTarget(Query[SignedLinkTarget], frozen=True):
             x.tenant,
             "nothing" if x.status else _accepted_input(leader, x, self.signal, self.path),
             bool(x.key_rows),
+            payload_type_name(x, self.signal),
         )
 
 
@@ -134,6 +137,8 @@ def _accepted_input(
     Computed approvers are unknown until the approval opens. Until then, the link accepts a decision.
     """
     program = leader.state.definitions[x.plan].program
+    if is_callback(program, signal):
+        return "value" if is_callback_open(x, program, signal) else "nothing"
     awaited = leader.signal_steps.awaited(x.plan) or ()
     form_segments = {each.segment for each in awaited if each.asks is not None}  # these have their own links
     found: list[bool | None] = []  # for each step, whether it needs a login; None if it is not an approval

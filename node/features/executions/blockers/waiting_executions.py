@@ -150,7 +150,11 @@ class _Scan:
                     (x.id, attempt.segment, scope.path, attempt.number)
                 ):
                     continue
-                cause: Hashable = "pause" if self._state.pause else ("queue", program.queues[attempt.segment])
+                cause: Hashable = (
+                    "pause"
+                    if self._state.pause
+                    else ("queue", attempt.queue or program.queues[attempt.segment])
+                )
                 if is_ready and cause in self._report:
                     if cause not in causes:
                         self._report.count(cause, x, needs_action=True)

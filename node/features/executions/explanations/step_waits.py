@@ -78,7 +78,7 @@ def explain_attempt(
     if stage == Stage.SIGNAL:
         return _explain_signal(x, program, scope, attempt, view, reason)
     if stage == Stage.BACKOFF:
-        attempts = program.retries[attempt.segment].max_attempts
+        attempts = program.retry_of(attempt.segment, attempt.policy).max_attempts
         failure = _failure_of(x, scope, attempt)
         why = f" ({failure.message})" if failure is not None else ""
         return reason(

@@ -36,7 +36,7 @@ def explain_ready(
     """Explain a QUEUED or ACTIVE attempt, which is either running or waiting for a worker."""
     key = (x.id, attempt.segment, scope.path, attempt.number)
     since = attempt.since
-    queue = program.queues[attempt.segment]
+    queue = attempt.queue or program.queues[attempt.segment]
     worker = view.scheduler.assignments.who_runs(key)
     ending = bool(x.ending) or scope.failed is not None or attempt.is_cancelled
     if worker is not None:

@@ -105,6 +105,8 @@ class ObstacleChecker:
         policy = segment.policy
         queue = (policy.queue if policy else None) or "default"
         labels = labels_of(policy.labels)[0] if policy else ()
+        if policy is not None and "queue" in policy.computed:  # Its queue is not known yet.
+            return [each for each in self._cluster.takers if each.labels.items() >= set(labels)]
         is_plain = queue == "default" and dict(labels) == required_labels(self._plan.definition.limits.labels)
         if is_plain and (queue, labels) in self._workers:  # Report it once for the whole workflow.
             return self._workers[queue, labels]

@@ -62,6 +62,12 @@ def check_calls(graph: StepGraph) -> None:
     """Check that a workflow with a `code` step has only that step, its independent calls, and their handlers."""
     code = next((step for step in graph.steps.values() if is_code_step(step)), None)
     if code is None:
+        for step in graph.steps.values():
+            if step.policy is not None and step.policy.computed:
+                graph.problem(
+                    f"{graph.path_of(step.id)}.policy.computed",
+                    "only a workflow function can compute a policy",
+                )
         return
     called = {edge.target for edge in graph.flows if (edge.source, edge.handle) == (code.id, CALL_PORT)}
     for step in graph.steps.values():

@@ -15,8 +15,10 @@ import msgspec
 from node.language import codec
 from node.language.exact_results import exact_result_of, without_marks
 from node.language.messages import Spawn, Turn
+from node.language.policies.policy import PolicyInvalid, parse_policy
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
 from node.language.values import Value
+from thaiyyal.workflows import computed_policies
 
 CODE: Final = "code"
 CALL_PORT: Final = "call"
@@ -40,6 +42,7 @@ class _Response(msgspec.Struct):
     cut_offs: list[tuple[str, str, str, _Count]] = []
     python: Annotated[str, msgspec.Meta(max_length=8)] = ""
     repeats: list[tuple[_Count, _Count]] = []
+    policies: list[tuple[_Count, Annotated[str, msgspec.Meta(max_length=computed_policies.chars_max)]]] = []
 
 
 def is_code_step(step: Step, language_version: int = 2) -> bool:
@@ -122,7 +125,8 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], data: Mapping[str, Map
         first, session = float(found.first_call), codec.encode(found.session)
         items = [codec.encode({"item": call[1], "index": first + at}) for at, call in enumerate(found.calls)]
         items += [codec.encode({"item": values, "index": 0.0}) for values, _ in found.generated]
-    except (msgspec.ValidationError, codec.CodecError) as error:
+        policies = [(number, parse_policy(msgspec.json.decode(text))) for number, text in found.policies]
+    except (msgspec.DecodeError, codec.CodecError, PolicyInvalid) as error:
         raise StepFailed(
             f"the response of the function is invalid: {error}", code="result_invalid", retryable=False
         ) from None
@@ -147,6 +151,7 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], data: Mapping[str, Map
         found.cut_offs,
         python=found.python,
         repeats=found.repeats,
+        policies=policies,
     )
     return Spawn(step, items, 0, 0, session, is_bare=True, turn=turn)
 

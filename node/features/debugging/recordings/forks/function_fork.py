@@ -148,6 +148,8 @@ class FunctionFork:
             not in (("restart",) if at < point else ("restart", "delay"))
         ]
         found.received = min(found.received, len(found.events))
+        if repeats is not None and 0 <= repeats < len(found.calls):
+            found.calls[repeats].detached = ""
 
     # ---- changes
 
