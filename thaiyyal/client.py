@@ -55,6 +55,7 @@ from thaiyyal.api.executions.starts import (
     start_body,
 )
 from thaiyyal.api.executions.step_logs import StepLine, StepLines, parse_step_line, parse_step_lines
+from thaiyyal.api.executions.streams import StreamEvent
 from thaiyyal.api.graphql.calls import GraphQLCalls, GraphQLError, GraphQLResponse
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded, Unreachable, Untrusted
@@ -179,6 +180,7 @@ __all__ = [
     "Start",
     "Status",
     "Step",
+    "StreamEvent",
     "SyncAccess",
     "SyncAudit",
     "SyncClient",

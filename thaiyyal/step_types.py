@@ -174,6 +174,13 @@ class StepContext(Protocol):
         """Write a log line with the ids of this attempt. `print` works too."""
         ...
 
+    def emit(self, value: Any, /) -> None:
+        """Add a value to the execution's stream, which a client can follow. A retry resets the step's values.
+
+        Raises `StepFailed` if the value is not JSON data, or has more than 65,536 characters as JSON.
+        """
+        ...
+
     def meter(self, name: str, amount: float) -> None:
         """Record external usage for cost reports, such as `ctx.meter("llm_tokens", 1834)`.
 

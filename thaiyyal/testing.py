@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
+from thaiyyal.contract.emitted_values import emitted_text
 from thaiyyal.contract.introspection import check_for_package, describe_step
 from thaiyyal.contract.invocation import call_step as call_step  # Released programs may import it here.
 from thaiyyal.contract.invocation import call_trigger, run_step_function, validate_yielded
@@ -29,12 +30,13 @@ from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.contract.triggers import Event, TriggerContext
+from thaiyyal.files import from_json
 from thaiyyal.step_types import StepFailed, describe
 
 
 @dataclass(kw_only=True)
 class Context:
-    """A fake `StepContext` with preset values. It records log `lines`, `heartbeats` and `meters`."""
+    """A fake `StepContext` with preset values. It records log `lines`, `emitted` values, `heartbeats` and `meters`."""
 
     execution_id: str = "test"
     step_id: str = "step"
@@ -49,6 +51,7 @@ class Context:
     secrets: Mapping[str, Any] = field(default_factory=dict, repr=False)
     tokens: Mapping[str, str] = field(default_factory=dict, repr=False)  # by audience
     lines: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
+    emitted: list[Any] = field(default_factory=list)
     heartbeats: list[Any] = field(default_factory=list)
     meters: dict[str, float] = field(default_factory=dict)
 
@@ -57,6 +60,9 @@ class Context:
 
     def log(self, message: str, /, **fields: Any) -> None:
         self.lines.append((message, fields))
+
+    def emit(self, value: Any, /) -> None:
+        self.emitted.append(from_json(emitted_text(value)))
 
     def meter(self, name: str, amount: float) -> None:
         add_metered(self.meters, name, amount)

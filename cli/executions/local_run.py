@@ -323,6 +323,9 @@ class _LocalAttempt:
             self._metered.append(sums)
         add_metered(sums, name, amount)
 
+    def report_start(self) -> None:
+        """Do nothing, because a local run prints its emitted values."""
+
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
         """Print the log line on standard error."""
         line = text + "".join(f"  {name}={value}" for name, value in fields.items())

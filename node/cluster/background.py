@@ -207,5 +207,9 @@ class BackgroundService:
     def on_step_logs(self, lines: list[LogLine]) -> None:
         """Receive log lines from the steps that run on this node."""
 
+    def on_emitted(self, lines: list[LogLine]) -> asyncio.Future[None] | None:
+        """Receive the values that steps on this node emit. Their outcomes wait briefly for the returned future."""
+        return None
+
     def on_audit_event(self, call: ReportedCall) -> None:
         """Receive the audit event of a call that produced no command in the Raft log."""

@@ -6,6 +6,7 @@ log, the users of the log, the peer connections, and the stores.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -258,6 +259,7 @@ class NodeAssembly:
             api_url=lambda: self.api_endpoint.public_url(links.address),
             tracer=self.tracer,
             on_lines=self._take_lines,
+            on_emitted=self._take_emitted,
             default=None if default is None else default.runners,
         )
         self.trust = self._create_trust(coordinator, voters, witnesses) if default is None else None
@@ -366,6 +368,15 @@ class NodeAssembly:
                 service.on_step_logs(lines)
             except Exception as error:
                 self.supervisor.record_fault(service.feature_name, error)
+
+    def _take_emitted(self, lines: list[LogLine]) -> asyncio.Future[None] | None:
+        stored = None
+        for service in self.own_services.values():
+            try:
+                stored = service.on_emitted(lines) or stored
+            except Exception as error:
+                self.supervisor.record_fault(service.feature_name, error)
+        return stored
 
     def report_call(self, call: ReportedCall) -> None:
         """Notify the background services of a call that writes no command to the log."""

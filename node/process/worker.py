@@ -39,6 +39,7 @@ from node.worker.messages import LogLine
 from node.worker.pool import WorkerPool
 from node.worker.resource_limits.limiter import ResourceLimiter
 from node.worker.sandbox.runners import NOT_PROBED
+from node.worker.scheduling.output_buffer import OnEmitted
 from node.worker.shared_limit import SharedLimit
 from node.worker.task_protocol import WorkerInfo
 
@@ -65,6 +66,7 @@ class NodeWorker:
         api_url: Callable[[], str],
         tracer: Tracer | None,
         on_lines: Callable[[list[LogLine]], None],
+        on_emitted: OnEmitted,
         default: NodeWorker | None = None,
     ) -> None:
         """Build the worker. `api_url` is the base of signed links, and `on_lines` receives step output.
@@ -136,6 +138,7 @@ class NodeWorker:
             on_results=self.payloads.take,
             on_heartbeats=agent.heartbeats,
             on_logs=on_lines,
+            on_emitted=on_emitted,
             on_traced=partial(record_task_spans, tracer) if tracer is not None else None,
             fetch_plan=self._fetch_plan,
             key_source=vault,

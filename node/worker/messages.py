@@ -25,8 +25,8 @@ from node.worker.supervision.runner_user import RunnerUser
 
 Effect = Literal["pure", "read", "write", "wait"]
 
-Stream = Literal["log", "stdout", "stderr"]
-"""The source of a log line: `ctx.log`, or one of the two standard streams."""
+Stream = Literal["log", "stdout", "stderr", "emit", "start"]
+"""The source of a log line: `ctx.log`, a standard stream, or one of those in thaiyyal/contract/emitted_values.py."""
 
 BrokerRequestKind = Literal[
     "may_use", "connect", "secret", "token", "certificate", "client", "fared", "rows", "call"

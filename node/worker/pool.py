@@ -35,7 +35,6 @@ import msgspec
 from node.errors import Overloaded
 from node.supervision.framing import encode_frame
 from node.system import clocks
-from node.worker.agent import key_of_outcome
 from node.worker.autoscaling.load import LoadMeter
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.broker.access_hints import handle_access_hint
@@ -79,7 +78,7 @@ from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.group_sizer import GroupSizer
 from node.worker.scheduling.handover import NODE_LEAVING_REASON, TaskHandover
 from node.worker.scheduling.occupancy import occupancy_of
-from node.worker.scheduling.output_buffer import OnResults, PoolOutputBuffer
+from node.worker.scheduling.output_buffer import OnEmitted, OnResults, PoolOutputBuffer
 from node.worker.scheduling.package_groups import PackageGroups
 from node.worker.scheduling.pending_secrets import PendingSecrets
 from node.worker.scheduling.plan_cache import FetchPlan, PoolPlanCache
@@ -117,6 +116,7 @@ class WorkerPool:
         fetch_plan: FetchPlan,
         on_heartbeats: Callable[[list[TaskHeartbeat]], None] | None = None,
         on_logs: Callable[[list[LogLine]], None] | None = None,
+        on_emitted: OnEmitted | None = None,
         key_source: TaskKeySource | None = None,
         links: SignalLinkProvider | None = None,
         access_broker: AccessBroker | None = None,
@@ -196,7 +196,7 @@ class WorkerPool:
             hosts.on_forgotten = self._forget_package
             self.packages = PackageGroups(settings, hosts, self, again=self._requeue, finish=self._finish)
         self._sizer = GroupSizer(settings, self._default, self.packages, self._groups, lambda: self.slots)
-        self._output = PoolOutputBuffer(on_results, on_heartbeats, on_logs or log_to_logger)
+        self._output = PoolOutputBuffer(on_results, on_heartbeats, on_logs or log_to_logger, on_emitted)
         self._is_empty = asyncio.Event()
         self._load = LoadMeter(clocks.awake(), settings.io_tasks_max)
         self.finished = 0  # the number of tasks that have had an outcome
@@ -245,7 +245,7 @@ class WorkerPool:
         self._stopper.close()
         for dispatch in list(self._tasks.values()):
             self._finish(dispatch, dispatch.lost(*_CLOSED, started=False))
-        self._output.deliver()
+        self._output.close()
 
     # ---- tasks
 
@@ -426,7 +426,7 @@ class WorkerPool:
         This includes attempts whose outcomes will be delivered in the next loop iteration. If a report listed them
         neither as running nor as ended, the leader would conclude that they never started, and would repeat writes.
         """
-        return [*self._tasks, *map(key_of_outcome, self._output.outcomes)]
+        return [*self._tasks, *self._output.undelivered()]
 
     def stats(self) -> PoolStats:
         """Return a snapshot of the pool's statistics. This is cheap."""

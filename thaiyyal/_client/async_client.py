@@ -39,6 +39,7 @@ from thaiyyal.api.executions.starts import (
     start_body,
 )
 from thaiyyal.api.executions.step_logs import StepLine, StepLines, parse_step_line, parse_step_lines
+from thaiyyal.api.executions.streams import StreamEvent, follow_stream
 from thaiyyal.api.graphql.calls import GraphQLCalls, GraphQLResponse
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError
@@ -853,6 +854,16 @@ class Client(ClientRequests):
         return self._graphql.subscribe(
             document, variables, document_id=document_id, operation=operation, after=after
         )
+
+    async def stream(self, execution_id: str, *, offset: str | None = None) -> AsyncIterator[StreamEvent]:
+        """Follow the values of `ctx.emit`, across restarts, until the execution ends.
+
+        To resume, pass the `offset` of the last received event. This reconnects automatically, like `events`.
+        """
+        path = f"{await self._fixed_path(execution_id)}/stream"
+        async with aclosing(follow_stream(self._connection, path, offset)) as events:
+            async for event in events:
+                yield event
 
     # --- logs
 

@@ -618,7 +618,7 @@ class ClusterConnection:
         """Stream server-sent events as `(kind, data)` pairs.
 
         A keep-alive is `("", {})`, and the end of the stream is `("end", {})`. With `body`, the request is a POST.
-        `last_id` resumes the stream after that event.
+        `last_id` resumes the stream after that event. An unnamed event is a `message` with its `value` and `offset`.
 
         Raises `ApiError` for a rejection, and an aiohttp error if the caller should try another node.
         """
@@ -1038,10 +1038,12 @@ async def _read_events(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple
         raise _error_for_response(response, await _read_body(response))
     if response.status == 204:
         yield "end", {}
-    kind = data = ""
+    kind = data = event_id = ""
     async for line in _read_lines(response.content):
         if line.startswith("event: "):
             kind = line[7:]
+        elif line.startswith("id: "):
+            event_id = line[4:]
         elif line.startswith(":"):
             yield "", {}
         elif line.startswith("data: "):
@@ -1051,7 +1053,8 @@ async def _read_events(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple
         elif not line and data:
             if kind == "problem":
                 raise _StreamRefused(data, ApiError(503, _parse_problem(data.encode(), 503)))
-            yield kind, from_json(data)
+            value = from_json(data)
+            yield (kind, value) if kind else ("message", {"value": value, "offset": event_id})
             kind = data = ""
 
 

@@ -24,6 +24,10 @@ class StepLogSource(Protocol):
         """Return the log lines of an execution, oldest first. Raises `Unavailable`."""
         ...
 
+    async def emitted(self, execution_id: str) -> Sequence[StepLogLineLike]:
+        """Return the values of the execution's stream, each as the JSON in `text`. Raises `Unavailable`."""
+        ...
+
     async def rendered_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
         """Return the last `count_max` lines as API objects. Raises `Unavailable`."""
         ...

@@ -9,6 +9,7 @@ calls/         the calls of a workflow function
 annotations/   the Python types of inputs and signals
 blockers/      conditions that reject or delay executions
 step_logs/     the output of steps
+streams/       the values that steps and functions emit
 payloads/      upload and download of large values
 statistics/    success rates and resource usage
 original_api/  the routes of the original Thaiyyal server

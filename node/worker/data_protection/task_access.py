@@ -8,6 +8,7 @@ step waits.
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
@@ -237,6 +238,21 @@ class TaskAccess:
         """Return the text with its secrets redacted and its credentials masked."""
         text = self._without_leaks(text)
         return self._credentials.masked_text(text if self._redactor is None else self._redactor.text(text))
+
+    def redacted_json(self, text: str) -> str:
+        """Return JSON whose strings are redacted like log lines, and whose members are masked like their fields."""
+
+        def redacted(value: Any) -> Any:
+            if isinstance(value, dict):
+                members = self._credentials.masked_fields(value)
+                return {self.redacted(name): redacted(member) for name, member in members.items()}
+            if isinstance(value, list):
+                return list(map(redacted, value))
+            if value is None or isinstance(value, bool):
+                return value
+            return value if (clean := self.redacted(str(value))) == str(value) else clean
+
+        return json.dumps(redacted(json.loads(text)), ensure_ascii=False, separators=(",", ":"))
 
     def url_for_trace(self, url: str) -> str:
         """Return the URL with its secrets redacted, for use in a trace.

@@ -55,6 +55,7 @@ from node.worker.runtime.zombie_reaper import exit_if_forked
 from thaiyyal.contract.connections import Connection, ConnectionFailed
 from thaiyyal.contract.conversion import hints_of, needs_conversion
 from thaiyyal.contract.defaults import with_fresh_defaults
+from thaiyyal.contract.emitted_values import EMIT, emitted_text
 from thaiyyal.contract.introspection import check_for_package, describe_step
 from thaiyyal.contract.invocation import call_step, existing_connection_of, step_result
 from thaiyyal.contract.lazy_names import signature_of
@@ -113,6 +114,8 @@ class CurrentAttempt(Protocol):
     def report_metered(self, name: str, amount: float) -> None: ...
 
     def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any], step: str = "") -> None: ...
+
+    def report_start(self) -> None: ...
 
 
 current_attempt: ContextVar[CurrentAttempt] = ContextVar("current_attempt")
@@ -272,6 +275,11 @@ def step_function(declared: UserStepType, module_context: ModuleContext) -> Call
         needs_conversion(hint) for name, hint in hints_of(declared.function).items() if name != "return"
     )
 
+    # After a failover, an attempt can run again with the same number. Most steps never emit, and need not say so.
+    names_emit = "emit" in getattr(
+        getattr(inspect.unwrap(declared.function), "__code__", None), "co_names", ()
+    )
+
     def prepare(
         step: Step, inputs: Sequence[Value]
     ) -> tuple[list[Any], dict[str, Any], RunnerStepContext | None]:
@@ -279,6 +287,8 @@ def step_function(declared: UserStepType, module_context: ModuleContext) -> Call
         data = {name: to_plain(value) for name, value in step.data.items()} if step.data else {}
         attempt = current_attempt.get()
         attempt.step = step.id
+        if declared.takes_context and (names_emit or attempt.task.attempt > 1):
+            attempt.report_start()
         return given, data, RunnerStepContext(step.id, given, data, attempt) if takes_context else None
 
     def call(
@@ -422,6 +432,9 @@ class RunnerStepContext:
 
     def log(self, message: str, /, **fields: Any) -> None:
         self._attempt.report_log("log", log_text(message), log_fields(fields))
+
+    def emit(self, value: Any, /) -> None:
+        self._attempt.report_log(EMIT, emitted_text(value), {}, self.step_id)
 
     def meter(self, name: str, amount: float) -> None:
         self._attempt.report_metered(name, amount)

@@ -14,6 +14,7 @@ import os
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextvars import ContextVar, copy_context
@@ -48,6 +49,7 @@ from node.worker.python_steps.user_steps import CurrentAttempt, current_attempt
 from node.worker.runtime.broker_client import BrokerClient, SecretWaitInterrupted
 from node.worker.runtime.segment_executor import LoadedPlan
 from node.worker.shared_page import CPU_WRITING
+from thaiyyal.contract.emitted_values import EMIT, STEP_START, stored_size, stream_bytes_max
 from thaiyyal.contract.log_lines import log_fields, printable
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.step_types import StepFailed
@@ -126,6 +128,7 @@ class RunningAttempt:
     interrupted: ToStop | None = None  # set if that stop interrupted a blocking call, or prevented a write
     is_deferred = False  # A step did not get a secret or a connection in time, and may start again.
     _seen: tuple[FromAccessHint, ...] = ()
+    _emitted_bytes = 0
     _heartbeat_at = 0.0
     _has_dropped_heartbeat = False
     _waits = 0  # number of current waits for secrets
@@ -326,6 +329,9 @@ class RunningAttempt:
 
     def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any], step: str = "") -> None:
         """Send a log line. `step` names the step that wrote it, if that is not the current step."""
+        if stream == EMIT:
+            self._report_emitted(text, fields, step or self.step)
+            return
         if self._log_bytes_left <= 0:
             return
         text = self.access.redacted(text)[: self._settings.log_line_bytes_max]
@@ -334,6 +340,24 @@ class RunningAttempt:
             text += " … (this attempt logs too much; the rest is dropped)"
         text, fields = self.access.protect_log_line(printable(text), _plain_fields(fields), step)
         self._outbox.send(FromLog(self.ticket, stream, text, fields, step or self.step))
+
+    @cached_property
+    def _stream_fields(self) -> dict[str, Any]:
+        return {"started_at": time.time()}
+
+    def report_start(self) -> None:
+        """Announce that the current step starts, which resets the values that an earlier attempt has emitted."""
+        if self.task.level >= LEVEL_0_24:
+            self._outbox.send(FromLog(self.ticket, STEP_START, "", self._stream_fields, self.step))
+
+    def _report_emitted(self, text: str, fields: Mapping[str, Any], step: str) -> None:
+        if self.task.level < LEVEL_0_24:
+            text = f"an emitted value was dropped, because streams require cluster feature level {LEVEL_0_24}"
+            self.report_log("log", text, {"level": "warning"}, step)
+        elif self._emitted_bytes <= stream_bytes_max:  # The leader reports the first value beyond the limit.
+            text, _ = self.access.protect_log_line(self.access.redacted_json(text), {})
+            self._emitted_bytes += stored_size(text)
+            self._outbox.send(FromLog(self.ticket, EMIT, text, {**self._stream_fields, **fields}, step))
 
 
 def _plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:

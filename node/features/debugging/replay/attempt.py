@@ -54,5 +54,8 @@ class ReplayAttempt:
     def report_metered(self, name: str, amount: float) -> None:
         """Discard the usage, because a replay incurs no cost."""
 
+    def report_start(self) -> None:
+        """Do nothing, because a replay has no stream."""
+
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
         """Discard the log line."""

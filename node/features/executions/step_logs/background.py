@@ -45,6 +45,7 @@ from node.features.executions.step_logs.lines import (
     RECEIVE,
     REFUSALS_SUFFIX,
     RESTORE,
+    STREAM_SUFFIX,
     GatheredStepLogs,
     MovedStepLogs,
     StepLine,
@@ -52,6 +53,7 @@ from node.features.executions.step_logs.lines import (
     StepLogPage,
     StepLogReadRequest,
     StepLogReadResult,
+    execution_of,
 )
 from node.features.executions.step_logs.moves import send_logs, without_execution
 from node.features.executions.step_logs.render import LogLineView
@@ -59,6 +61,7 @@ from node.features.executions.step_logs.retention_exemptions import retention_ex
 from node.features.executions.step_logs.store import FILE_NAME, LINE_BYTES, StepLogSettings, StepLogStore
 from node.peers.rpc import PeerRpc
 from node.worker.messages import LogLine
+from thaiyyal.contract.emitted_values import EMIT
 
 log = logging.getLogger(__name__)
 
@@ -157,6 +160,8 @@ class StepLogService(BackgroundService):
         self._number = int(wall() * 1e6) + (partition % 2048 << 52)
         self._lines_total = self._dropped_total = 0
         self._has_refusals = False  # Whether the outbox contains access denials.
+        self.revision = 0
+        """Increases when lines are erased or arrive with a tenant, so that copies in memory are discarded."""
         if self._store is not None:
             calls.serve(PUT, self._on_put)
             calls.serve(COPY, self._on_copy)
@@ -200,6 +205,7 @@ class StepLogService(BackgroundService):
                 )
                 due = {id: at for _, id, at in page if id not in exempt}
                 await self._in_thread(partial(store.drop_unencrypted, due))
+                self.revision += 1
                 after = page[-1][0]
             await self._in_thread(store.overwrite)
         except (sqlite3.Error, OSError) as error:
@@ -328,22 +334,31 @@ class StepLogService(BackgroundService):
         return b""
 
     async def _on_copy(self, caller: str, payload: bytes) -> bytes:
-        lines, store, now = _decode_lines(payload), self._store, self._wall()
-        if store is not None:
-            try:
-                await self._store_lines(store, lines, now)
-            except sqlite3.Error as error:
-                raise StorageFull(f"step logs cannot be written on this node: {error}") from error
+        await self.add(_decode_lines(payload))
         return b""
+
+    async def add(self, lines: list[StepLine]) -> None:
+        """Store lines on this node. Raises `StorageFull` or `Unavailable`."""
+        try:
+            await self._store_lines(self._open_store(), lines, self._wall())
+        except sqlite3.Error as error:
+            raise StorageFull(f"step logs cannot be written on this node: {error}") from error
+
+    async def missing_lines(self, lines: list[StepLine]) -> list[StepLine]:
+        """Return the lines that this node neither has nor has erased. Raises `Unavailable`."""
+        return await self._in_thread(partial(self._open_store().missing_lines, lines))
+
+    def _open_store(self) -> StepLogStore:
+        if self._store is None:
+            raise Unavailable(f"node {self._node_id} is stopping")
+        return self._store
 
     async def _store_lines(self, store: StepLogStore, lines: list[StepLine], now: float) -> None:
         coordinator = self._coordinator
         if coordinator is None or not coordinator.stores.exemptions():
             await self._in_thread(lambda: store.add(lines, now))
         elif due := await self._in_thread(lambda: store.add_without_evicting(lines, now)):
-            exempt = await retention_exempt_among(
-                coordinator, [id.removesuffix(REFUSALS_SUFFIX) for id in due]
-            )
+            exempt = await retention_exempt_among(coordinator, list(map(execution_of, due)))
             await self._in_thread(lambda: store.evict_except(due, exempt))
 
     async def _call_other_voters(
@@ -382,6 +397,7 @@ class StepLogService(BackgroundService):
         while keys := await self._in_thread(partial(store.executions_after, after, 500)):
             if gone := await without_execution(coordinator, keys):
                 await self._in_thread(partial(store.erase, gone))
+                self.revision += 1
             after = keys[-1]
 
     async def _on_receive(self, caller: str, payload: bytes) -> bytes:
@@ -396,10 +412,10 @@ class StepLogService(BackgroundService):
         return b""
 
     async def _on_restore(self, caller: str, payload: bytes) -> bytes:
-        if (store := self._store) is None:
-            raise Unavailable(f"node {self._node_id} is stopping")
+        store = self._open_store()
         try:
             await self._in_thread(partial(store.add_moved, decoded(payload, MovedStepLogs), self._wall()))
+            self.revision += 1
         except sqlite3.Error as error:
             raise StorageFull(f"step logs cannot be written on this node: {error}") from error
         return b""
@@ -457,9 +473,7 @@ class StepLogService(BackgroundService):
         )
 
     async def _on_page(self, caller: str, payload: bytes) -> bytes:
-        store = self._store
-        if store is None:
-            raise Unavailable(f"node {self._node_id} is stopping")
+        store = self._open_store()
         try:
             return _encode(await self._in_thread(partial(store.page, _decode_row(payload), BATCH_BYTES_MAX)))
         except sqlite3.Error as error:
@@ -510,6 +524,10 @@ class StepLogService(BackgroundService):
     async def rendered_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
         """Return the last `count_max` lines as JSON objects. See `StepLogSource`."""
         return [render(LogLineView.of(line)) for line in (await self.read(execution_id))[-count_max:]]
+
+    async def emitted(self, execution_id: str) -> list[StepLine]:
+        """Return every stored value that an execution has emitted. See `StepLogSource`."""
+        return [line for line in await self.read(execution_id + STREAM_SUFFIX) if line.stream == EMIT]
 
     async def refusals(self, execution_id: str) -> list[StepRefusal]:
         """Return an execution's access denials, after waiting briefly for this node's own. See `StepRefusalSource`."""

@@ -26,6 +26,13 @@ RESTORE: Final = "logs.restore"
 
 REFUSALS_SUFFIX: Final = "/refused"
 """The suffix of an execution ID under which access denials are also stored. Steps cannot write there."""
+STREAM_SUFFIX: Final = "/stream"
+"""The suffix of an execution ID under which its emitted values are stored (see `../streams/`)."""
+
+
+def execution_of(key: str) -> str:
+    """Return the ID of the execution whose lines are stored under a key."""
+    return key.removesuffix(REFUSALS_SUFFIX).removesuffix(STREAM_SUFFIX)
 
 
 class StepLine(Struct, frozen=True, array_like=True):

@@ -13,7 +13,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.store import tenant_history
 from node.features.executions.step_logs.backup import COVERAGE, LINES
 from node.features.executions.step_logs.gaps import coverage_for
-from node.features.executions.step_logs.lines import RECEIVE, REFUSALS_SUFFIX, MovedStepLogs
+from node.features.executions.step_logs.lines import RECEIVE, MovedStepLogs, execution_of
 
 _CALL_TIMEOUT_S: Final = 15.0
 _LAST_LINES_S: Final = 1.0
@@ -57,6 +57,6 @@ async def without_execution(coordinator: Coordinator, keys: Sequence[str]) -> li
 
 
 async def _tenants_of(coordinator: Coordinator, keys: Sequence[str]) -> dict[str, str]:
-    ids = {key: key.removesuffix(REFUSALS_SUFFIX) for key in keys}
+    ids = {key: execution_of(key) for key in keys}
     tenants = await coordinator.stores.tenants_of(coordinator.state, list(set(ids.values())))
     return {key: tenants[id] for key, id in ids.items() if id in tenants}

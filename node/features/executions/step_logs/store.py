@@ -13,6 +13,7 @@ hold becomes **exempt** instead: its `newest` is set to 0, and its bytes no long
 from __future__ import annotations
 
 import sqlite3
+import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -26,14 +27,17 @@ from node.coordinator.state.store.sqlite import naming_damage, open_database
 from node.coordinator.state.store.vacuum import empty_wal, rebuild
 from node.features.executions.step_logs.lines import (
     REFUSALS_SUFFIX,
+    STREAM_SUFFIX,
     MovedStepLogs,
     StepLine,
     StepLogCoverage,
     StepLogPage,
     StepLogReadRequest,
     StepLogReadResult,
+    execution_of,
 )
 from node.values.classified_format import key_scopes_in_text
+from thaiyyal.contract.emitted_values import EMIT
 
 FILE_NAME: Final = "logs.db"
 _FORMAT: Final = 1
@@ -205,7 +209,7 @@ class StepLogStore:
         """Evict the candidates in one transaction, but retain those in `exempt`. Raises `sqlite3.Error`."""
         with self._transaction():
             for id in candidates:
-                if id.removesuffix(REFUSALS_SUFFIX) in exempt:
+                if execution_of(id) in exempt:
                     self.bytes -= self._bytes_of(id)
                     self._connection.execute(
                         "UPDATE executions SET bytes = 0, newest = 0 WHERE id = ? AND newest > 0", (id,)
@@ -231,6 +235,8 @@ class StepLogStore:
         connection, limit = self._connection, self._settings.execution_bytes_max
         if line.execution_id.endswith(REFUSALS_SUFFIX):
             limit = self._settings.refusal_bytes_max
+        elif line.execution_id.endswith(STREAM_SUFFIX):
+            limit = sys.maxsize  # The leader limits a stream, so that all voters agree on its end.
         used = self._bytes_of(line.execution_id)
         if used >= limit:
             return
@@ -294,12 +300,11 @@ class StepLogStore:
         """
         with self._transaction():
             for id, at in reencrypted.items():
-                for line in [
-                    *self.read(StepLogReadRequest(id)).lines,
-                    *self.read(StepLogReadRequest(id + REFUSALS_SUFFIX)).lines,
-                ]:
-                    if line.time <= at or not key_scopes_in_text(line.text):
-                        self._drop(line)
+                for key in (id, id + REFUSALS_SUFFIX, id + STREAM_SUFFIX):
+                    for line in self.read(StepLogReadRequest(key)).lines:
+                        has_content = line.stream == EMIT or not key.endswith(STREAM_SUFFIX)
+                        if has_content and (line.time <= at or not key_scopes_in_text(line.text)):
+                            self._drop(line)
 
     def _drop(self, line: StepLine) -> None:
         connection, size = (

@@ -24,6 +24,7 @@ EXCLUDED_OPERATIONS: Final[dict[str, str]] = {
     **dict.fromkeys(("getBackup", "getPayload", "getQuestionPayload", "exportPerson"), _FILE),
     **dict.fromkeys(("exportAnalytics", "getAnalyticsFile", "exportCost", "getCatalogueFile"), _FILE),
     "getBundle": _FILE,
+    "followStream": "its events are values of any type, for a browser's `EventSource`",
     "listAnalyticsFiles": "it lists files, which GraphQL does not serve",
     **dict.fromkeys(("exportAudit", "exportHistory"), "its response is a file whose exact bytes are signed"),
     "exportDeadLetters": f"{_FILE}; `deadLetters` returns the same data in pages",

@@ -43,6 +43,7 @@ PLACES: Final = {
     "note": "note",
     "dead_letter": "dead letter",
     "log": "log of step",
+    "stream": "value emitted by step",
     "kept": "key-value entry",
     "call": "body of change request",
 }

@@ -140,10 +140,16 @@ class PersonExport:
     async def _log(self, execution_id: str) -> list[LocatedValue]:
         pieces = []
         for service in self._node.background.values():
-            for line in await service.read(execution_id) if isinstance(service, StepLogSource) else ():
+            if not isinstance(service, StepLogSource):
+                continue
+            for line in await service.read(execution_id):
                 content = {"text": line.text, "fields": line.fields} if line.fields else line.text
                 value = codec.encode(from_json(msgspec_json.decode(msgspec_json.encode(content))))
                 pieces.append(LocatedValue("log", line.step, value, line.path, line.time))
+            for line in await service.emitted(execution_id):
+                pieces.append(
+                    LocatedValue("stream", line.step, codec.encode(line.text), line.path, line.time)
+                )
         return pieces
 
     def _export_value(
