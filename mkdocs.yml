@@ -78,6 +78,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/stuck-executions.md
           - guides/in-doubt-writes.md
           - guides/step-logs.md
+          - guides/streams.md
           - guides/find-a-wrong-value.md
           - guides/fork-an-execution.md
           - guides/breakpoints.md

@@ -100,6 +100,8 @@ from node.features.executions.blockers.report import Blockers
 from node.features.executions.statistics import queries as insight
 from node.features.executions.statistics import summary
 from node.features.executions.step_logs import lines as steplogs
+from node.features.executions.streams import sequencer as stream_sequencer
+from node.features.executions.streams import stream as streams
 from node.features.integrations.connections import connection_tester, last_errors
 from node.features.integrations.connections import queries as connections
 from node.features.integrations.packages import removal
@@ -304,6 +306,7 @@ FAMILIES: Final[dict[str, Family]] = {
             steplogs.StepLogPage,
         ),
     ),
+    "streams": Family((), (streams.StreamReadRequest, streams.StreamPage, stream_sequencer.StreamCopy)),
     "payloads": Family(
         (),
         (

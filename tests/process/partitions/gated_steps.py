@@ -12,7 +12,9 @@ async def gated_write(previous=None, *, folder, ctx):
     with Path(folder, "runs").open("a") as runs:
         runs.write("run\n")
     ctx.log("before")
+    ctx.emit("before")
     while not Path(folder, "go").exists():
         await asyncio.sleep(0.02)
     ctx.log("after")
+    ctx.emit("after")
     return str(len(await asyncio.to_thread(ctx.secret, "TOKEN"))) * 100_000

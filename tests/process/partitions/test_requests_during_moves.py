@@ -123,6 +123,7 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
             [id] = [each["id"] for each in call(node, "slow", "GET", "/v1/executions")["executions"]]
             events = stream(node, "slow", f"/v1/executions/{id}/events")
             lines = stream(node, "slow", f"/v1/executions/{id}/logs/live")
+            emitted = stream(node, "slow", f"/v1/executions/{id}/stream")
             changes = stream(node, "slow", "/v1/graphql", {"query": "subscription { changes { missed } }"})
             call(node, "slow", "POST", "/v1/tenants/slow/move", {"to": "eu"})
             eventually(
@@ -136,10 +137,11 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
         view = waiting.result()
     assert (view["id"], view["status"], view["final_output"]) == (id, "completed", 100_000)
     assert (tmp_path / "runs").read_text() == "run\n"
-    with events, lines, changes:
+    with events, lines, emitted, changes:
         history = call(node, "slow", "GET", f"/v1/executions/{id}/history")["events"]
         assert [each["seq"] for each in messages(events)] == [each["seq"] for each in history]
         assert [each.get("text") for each in messages(lines)] == ["before", "after", None]
+        assert list(messages(emitted))[1:-1] == ["before", "after"]
         assert any(each["data"]["changes"]["missed"] for each in messages(changes))
     move_tenant(node, "slow", "eu")
     eventually(

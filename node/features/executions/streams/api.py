@@ -36,8 +36,7 @@ _WAIT_S: Final = 5.0
 """The length of one wait for values. A reader notices a leader that has fallen silent only after that."""
 _FAILOVER_S: Final = 15.0
 """The time without a response of the leader after which the reader is told to try another node."""
-_GAP_MESSAGES: Final = {
-    **gaps.MESSAGES,
+_GAP_MESSAGES: Final = {str(reason): text for reason, text in gaps.MESSAGES.items()} | {
     LIMIT_REACHED: "The stream has reached its size limit, so further values of this execution are dropped.",
     DROPPED: "Values were dropped, because their node could not send them to the leader in time.",
 }

@@ -43,14 +43,12 @@ class StreamService(BackgroundService):
         )  # with the number of their last line
         self._gaps: set[str] = set()  # streams whose last line in the outbox is a gap
         self._has_pending = asyncio.Event()
-        self._sequencer = node.coordinator and StreamSequencer(
-            node.node_id,
-            node.calls,
-            node.watch,
-            node.voters,
-            partial(node.service, StepLogService),
-            node.coordinator.commands.read_barrier,
-        )
+        self._sequencer: StreamSequencer | None = None
+        if node.coordinator is not None:
+            logs, barrier = partial(node.service, StepLogService), node.coordinator.commands.read_barrier
+            self._sequencer = StreamSequencer(
+                node.node_id, node.calls, node.watch, node.voters, logs, barrier
+            )
 
     def on_emitted(self, lines: list[LogLine]) -> asyncio.Future[None] | None:
         now = time.time()

@@ -177,7 +177,7 @@ def test_values_that_a_node_cannot_buffer_leave_a_gap(client, monkeypatch):
 
 
 def test_secrets_and_credentials_are_redacted_inside_the_value(client):
-    client.secrets.put("KEY", 'sk_"live\\_0123456789abcdef')
+    client.set_secret("KEY", 'sk_"live\\_0123456789abcdef')
     [event] = client.stream(start(client, "leaky"))
     assert "hunter2" not in event.value.pop("password")
     assert event.value == {"text": "a [secret KEY] b", "list": ["[secret KEY]"], "token": "Hello", "n": 1.5}

@@ -200,6 +200,7 @@ ELSEWHERE = {
     "tests/features/debugging/bundles": "getBundle",
     "tests/features/code/test_call_list.py": "listCalls",
     "tests/features/code/test_debugging.py": "getFunctionStack",
+    "tests/features/executions/streams/test_privacy.py": "followStream",
     "tests/features/backup": "getBackup",
     "tests/features/triggers/test_failure_handlers.py": "getFailureHandler",
     "tests/process/graphql/test_rest_parity.py, "

@@ -161,6 +161,7 @@ async def test_step_logs_under_legal_hold_outlast_other_logs(tmp_path):
             coordinator=rig.engine,
             settings=StepLogSettings(bytes_max=1),
         )
-        await logs._on_copy("a", encode([line(1, execution="named"), line(2, execution="free")]))
-        assert [len(await logs.read(id)) for id in ("named", "free")] == [1, 0]
+        keys = ("named", "free", "named/stream", "free/stream")
+        await logs._on_copy("a", encode([line(number, execution=key) for number, key in enumerate(keys)]))
+        assert [len(await logs.read(key)) for key in keys] == [1, 0, 1, 0]
         await logs.close()
