@@ -7,6 +7,7 @@ from urllib.request import Request
 import pytest
 
 from node.features.executions.streams import background
+from node.identity.master_keys import new_key_text
 from tests.support.code_packages import deploy
 from tests.support.http_requests import urlopen
 from tests.support.nodes.embedded_node import embedded_node
@@ -77,7 +78,8 @@ SHOP = """
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with embedded_node(tmp_path_factory.mktemp("streams")) as node:
+    key = {"THAIYYAL_MASTER_KEY": new_key_text(b"k" * 32)}
+    with embedded_node(tmp_path_factory.mktemp("streams"), env=key) as node:
         with node.client() as client:
             deploy(client, SHOP)
         yield node
