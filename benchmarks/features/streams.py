@@ -61,7 +61,7 @@ async def measure(values: int, streams: int) -> list[tuple[str, str]]:
     async with running_nodes(nodes=3, data_parent=None, ask="follower", steps=()) as node:
         address = f"{node.host}:{node.port}"
         with SyncClient(address) as blocking:
-            deploy(blocking, SOURCE)
+            deploy(blocking, SOURCE)  # type: ignore[no-untyped-call]
         async with Client(address) as client:
             for workflow_id, name in SOURCES.items():
                 await delays_ms(client, workflow_id, 5)

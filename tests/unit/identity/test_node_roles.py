@@ -45,6 +45,7 @@ VOTERS_ONLY = {
     "call.payloads.spread",
     "call.logs.page",
     "call.logs.read",
+    "call.streams.copy",
     "call.names.keep",
     "call.names.give",
     "call.history.record",

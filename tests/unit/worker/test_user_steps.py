@@ -70,6 +70,9 @@ class FakeAttempt:
 
     step = ""
 
+    def report_start(self) -> None:
+        pass
+
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
         self.logs.append((stream, text, dict(fields)))
 
