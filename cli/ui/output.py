@@ -733,6 +733,8 @@ def event_detail_text(event: Event) -> str:
     if event.type == "execution_migrated":
         moved = f"version {detail['from_version']} to {detail['to_version']}"
         message = f"{moved}: {message}" if message else moved
+    if event.type == "restart_version_set":
+        message = f"version {detail['to_version']}" + (f": {message}" if message else "")
     if event.type == "step_continued":
         message = _continued_note(detail) + (f": {message}" if message else "")
     if message:

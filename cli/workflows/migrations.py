@@ -32,7 +32,14 @@ _MOVABLE_SHOWN: Final = 20
     metavar="VERSION",
     help="Move all running executions of this version.",
 )
-@click.option("--to", required=True, metavar="VERSION", help="The target version, or a label such as live.")
+@click.option(
+    "--to", default="live", show_default=True, metavar="VERSION", help="The target version or label."
+)
+@click.option(
+    "--at-restart",
+    is_flag=True,
+    help="Move each execution when it next restarts. Only its inputs must fit the new version.",
+)
 @click.option(
     "--dry-run",
     is_flag=True,
@@ -60,6 +67,7 @@ def migrate_command(
     executions: tuple[str, ...],
     from_version: int | None,
     to: str,
+    at_restart: bool,
     dry_run: bool,
     resend_unknown: bool,
     hold_for: float,
@@ -79,7 +87,7 @@ def migrate_command(
     """
     if "@" in workflow_id:
         raise click.UsageError("give the ID without @, and the versions as options, such as --from 7 --to 9")
-    if from_version is None and not executions:
+    if from_version is None and not (executions or at_restart):
         raise click.UsageError("choose the executions to move: give --from VERSION, or their IDs")
 
     async def migrate(client: Client) -> Migration:
@@ -92,6 +100,7 @@ def migrate_command(
             resend_unknown=resend_unknown,
             wait_s=hold_for,
             reason=reason,
+            at_restart=at_restart,
             dry_run=dry_run,
         )
         if dry_run or no_wait:
@@ -168,9 +177,10 @@ def _counts(migration: Migration) -> str:
             "already ended": migration.ended,
             "waiting for a step": migration.waiting,
         }
-    moved = "can move" if migration.status == "dry_run" else "moved"
+    moved = "can move" if migration.status == "dry_run" else "will move" if migration.at_restart else "moved"
+    when = " at their next restart" * migration.at_restart
     rest = "".join(f", {count:,} {what}" for what, count in more.items() if count)
-    return f"{migration.moved:,} of {migration.total:,} {moved} to version {migration.to_version}{rest}"
+    return f"{migration.moved:,} of {migration.total:,} {moved} to version {migration.to_version}{when}{rest}"
 
 
 def _print(migration: Migration, *, as_json: bool) -> None:

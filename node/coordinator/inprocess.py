@@ -27,10 +27,12 @@ from node.coordinator.run.commands.children import needs_record
 from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.lifecycle.business_keys import StartOptions
 from node.coordinator.run.sagas.compensations import blocking_writes
+from node.coordinator.run.sagas.restarts import restart
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage, encode_execution
+from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import waits_for_writes
 from node.coordinator.state.feature_levels import LEVEL
@@ -61,6 +63,15 @@ class SimulatedWorld(Protocol):
         """Advance the clock and apply the next event, when no task is ready. Return False if there is none."""
 
 
+class _LocalTransition(BatchTransition):
+    """The rules of an engine without a leader, which could move a restarted execution to another version."""
+
+    __slots__ = ()
+
+    def restart(self, x: Execution, program: Program) -> None:
+        restart(self, x, program, may_change_version=False)
+
+
 class InProcessEngine:
     """Runs one execution and its children. An instance can be used only once."""
 
@@ -72,7 +83,7 @@ class InProcessEngine:
         clock: Clock,
         *,
         chance: Callable[[], float] = random.random,
-        rule: TransitionFactory = BatchTransition,
+        rule: TransitionFactory = _LocalTransition,
         world: SimulatedWorld | None = None,
         limits_own_time: Callable[[Task], bool] = lambda task: False,
     ) -> None:

@@ -43,6 +43,7 @@ EXTENSION_ORDER: Final[tuple[str, ...]] = (
     "privacy.protection",
     "debugging.recordings",
     "triggers",
+    "workflows.migrations",
 )
 """The features that have an `extension.py`, in the order in which the core calls them at each extension point.
 

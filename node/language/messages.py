@@ -440,3 +440,4 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     key_scopes: dict[int, str] = {}  # Since feature level 21, like the next fields.
     key_owner: str = ""  # The name that owns the keys of executions without a workflow ID.
     function_version: int = 1  # The `version` of the `code` step.
+    restarts_on_live: bool = False  # The policy `restart_version` is `live`.

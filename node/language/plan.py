@@ -210,6 +210,7 @@ class Plan:
             key=self.definition.limits.key,
             window=self.definition.limits.window,
             on_failure=self.definition.limits.on_failure,
+            restarts_on_live=self.definition.limits.restarts_on_live,
             is_test_run=GIVEN in self.definition.step_types,
             code_step=self.code_step,
             key_scopes={step.index: scopes[step.id] for step in self.steps if step.id in scopes},

@@ -27,6 +27,7 @@ ORDER = [
     "privacy.protection",
     "debugging.recordings",
     "triggers",
+    "workflows.migrations",
 ]
 CHILD = {"language": 2, "nodes": [{"id": "n", "type": "number", "data": {"value": 7}}], "edges": []}
 PARENT = {

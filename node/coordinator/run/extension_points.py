@@ -72,6 +72,14 @@ class VersionRouter(Extension, ABC):
         """Handle a registration that is about to move the label `live` to another version."""
 
 
+class RestartRouter(Extension, ABC):
+    """Lets a restart continue on another version. In-process engines do not call it, because they have no leader."""
+
+    @abstractmethod
+    def successor_accepted(self, t: Transition, x: Execution, successor: Execution) -> None:
+        """Handle the successor of `x`, which is on the same version and has not opened its first steps yet."""
+
+
 class AttemptPause(Extension, ABC):
     """Pauses an attempt before one of its steps, when a runner reports a wait of the kind `wait_kind`.
 

@@ -123,6 +123,11 @@ WORKFLOW_POLICY: Final[Mapping[str, FieldDoc]] = {
     "finally": FieldDoc(
         "The ID of a step that runs at the end, whatever the outcome.", example="close_ticket"
     ),
+    "restart_version": FieldDoc(
+        "The version on which an execution continues after a restart: its own (`same`), or the `live` one.",
+        default="same",
+        rare=True,
+    ),
     "concurrency": FieldDoc("Limits how many executions run at once."),
     "rate": FieldDoc("Limits how often executions start."),
     "labels": FieldDoc("Only nodes that have all of these labels run the workflow's steps.", rare=True),

@@ -161,10 +161,11 @@ class WorkflowPolicy(NamedTuple):
     deadline_s: float | None = None
     on_failure: str = ""
     finally_step: str = ""
+    restarts_on_live: bool = False  # From `restart_version`.
 
 
 NO_POLICY: Final = WorkflowPolicy()
-LIFECYCLE_FIELDS: Final = ("key", "debounce", "batch", "deadline", "on_failure", "finally")
+LIFECYCLE_FIELDS: Final = ("key", "debounce", "batch", "deadline", "on_failure", "finally", "restart_version")
 WORKFLOW_FIELDS: Final = (*LIFECYCLE_FIELDS, "concurrency", "rate", "labels", *PLACE_FIELDS)
 
 _STEP_ADVICE: Final = {
@@ -193,7 +194,15 @@ def parse_workflow_policy(data: Any) -> WorkflowPolicy:
         _duration(data, "deadline"),
         _failure_handler(data),
         _name(data, "finally", "the ID of a step"),
+        restarts_on_live=_restarts_on_live(data),
     )
+
+
+def _restarts_on_live(policy: Mapping[str, Any]) -> bool:
+    version = policy.get("restart_version")
+    if version not in (None, "same", "live"):
+        raise PolicyInvalid("restart_version", f"must be same or live, not {version!r}")
+    return version == "live"
 
 
 def _parse_window(policy: Mapping[str, Any]) -> StartWindow | None:

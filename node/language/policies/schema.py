@@ -113,6 +113,7 @@ def _lifecycle() -> Json:
         "deadline": {**duration, "type": ["string", "number", "null"]},
         "on_failure": _name(),
         "finally": _name(),
+        "restart_version": {"enum": ["same", "live", None]},
     }
 
 

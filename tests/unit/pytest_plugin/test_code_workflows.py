@@ -265,3 +265,18 @@ def test_large_values_do_not_count_towards_the_limit_for_small_ones(workflows):
         return await ctx.call(measure, await ctx.call(report))
 
     assert workflows.run(large) == 15_000_000
+
+
+def test_a_restart_stays_on_its_version_if_the_test_has_registered_another(workflows):
+    def chain(step):
+        nodes = [
+            {"id": step, "type": "wait_signal", "data": {"name": "go"}},
+            {"id": "again", "type": "restart"},
+        ]
+        edges, policy = [{"source": step, "target": "again"}], {"restart_version": "live"}
+        return {"language": 2, "workflow_id": "chain", "policy": policy, "nodes": nodes, "edges": edges}
+
+    execution = workflows.start(chain("old"))
+    workflows.start(chain("new"))
+    execution.signal("go")
+    assert not any(x.is_migrating for x in workflows._runner.world.state.executions.values())

@@ -53,6 +53,7 @@ class Migration:
     refusals: tuple[MigrationGroup, ...]
     effects: tuple[MigrationGroup, ...]
     movable: Sequence[str] = ()  # In a dry run, the oldest 1,000 executions that could move.
+    at_restart: bool = False  # The executions in `moved` only move when they next restart.
 
 
 class MigrationCalls(MigrationRequests):
@@ -65,18 +66,20 @@ class MigrationCalls(MigrationRequests):
         self,
         workflow_id: str,
         *,
-        to: int | str,
+        to: int | str = "live",
         from_version: int | None = None,
         executions: Sequence[str] | None = None,
         resend_unknown: bool = False,
         wait_s: float = 600.0,
         reason: str = "",
+        at_restart: bool = False,
         dry_run: bool = False,
     ) -> Migration:
         """Start migrating executions to the version or label `to`, and return immediately.
 
         Select them with `from_version` or `executions`. With `resend_unknown`, an in-doubt write is resent with its
-        idempotency key. `wait_s` limits how long an execution is paused while its running step finishes.
+        idempotency key. `wait_s` limits how long an execution is paused while its running step finishes. With
+        `at_restart`, executions move when they next restart, and by default all of them do.
         """
         ids = None if executions is None else [await fixed_id(self._connection, id) for id in executions]
         body = {
@@ -86,6 +89,7 @@ class MigrationCalls(MigrationRequests):
             "resend_unknown": resend_unknown,
             "wait_s": wait_s,
             "reason": reason,
+            **({"at_restart": True} if at_restart else {}),
         }
         path, answer_s = (
             (_path(workflow_id) + ":dry-run", _DRY_RUN_TIMEOUT_S) if dry_run else (_path(workflow_id), 0.0)

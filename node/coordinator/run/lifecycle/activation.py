@@ -134,6 +134,7 @@ def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None
     x.failed = None
     if x.saga is not None:
         x.saga.outcome = x.saga.finally_status = ""
+        x.saga.moving_to = 0
     elif definition.program.has_cleanup:
         x.saga = Saga()
     x.attempts = {}

@@ -145,7 +145,7 @@ def _accept_child(
     workflow = state.workflows.get(key_of(x.tenant, workflow_id))
     routing_key = routing_key_of(state, workflow, pin)
     drawn_by = (routing_key,) if routing_key else ()
-    draw = _draw(x, drawn_by, context, given)
+    draw = inherited_draw(x, drawn_by, context, given)
     chosen = resolve(workflow, workflow_id, pin, draw)
     program = state.definitions[x.plan].program
     link = child_link(x, program, attempt.segment, scope.path)
@@ -320,8 +320,10 @@ def _active_offset_us(t: Transition, x: Execution, child_active_us: int) -> int:
     return own_active_us(x, t.now) - child_active_us if x.is_timed else 0
 
 
-def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
-    """Return the child's draw: the parent's, unless the child is routed by a key in its inputs."""
+def inherited_draw(
+    x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]
+) -> int:
+    """Return the draw of a child or successor: that of `x`, unless it is routed by a key in its inputs."""
     for text in drawn_by:
         key = (
             given.get(text, "")

@@ -1,9 +1,10 @@
-"""Replaces an execution that has reached a `restart` step with a new execution of the same version."""
+"""Replaces an execution that has reached a `restart` step with a new execution."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
+from node.coordinator.run.extension_points import RestartRouter
 from node.coordinator.run.lifecycle.activation import accept
 from node.coordinator.run.lifecycle.admission import is_delayed, open_roots
 from node.coordinator.run.lifecycle.children import derived_id
@@ -19,9 +20,11 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at
 
 
-def restart(t: Transition, x: Execution, program: Program) -> None:
+def restart(t: Transition, x: Execution, program: Program, *, may_change_version: bool = True) -> None:
     """End `x` and start its successor, which takes over its parent, trigger, slots and unread signals."""
     successor = _accept_successor(t, x, program)
+    for router in t.state.extensions[RestartRouter] if may_change_version else ():
+        router.successor_accepted(t, x, successor)
     if x.starter is not None:
         trigger_rows_of(t.state, x.starter).restarted(t, x, successor, x.starter)
     end_before_restart(t, x)

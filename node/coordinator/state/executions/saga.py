@@ -71,6 +71,10 @@ class Saga(Struct, array_like=True):
     restart_step: str = ""  # The step whose result holds the inputs of the successor.
     restarted_from: str = ""
     restarted_as: str = ""
+    # The next three fields exist since feature level 21.
+    restart_to: str = ""  # The version or label that an operator has chosen for the next restart.
+    moving_to: int = 0  # The version that a successor must move to before its first step.
+    move_problem: str = ""  # Why this successor has stayed on the version of its predecessor.
 
     @property
     def compensation_status(self) -> str:

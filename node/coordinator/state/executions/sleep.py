@@ -38,6 +38,7 @@ class SleepGroup(Struct, frozen=True, array_like=True, gc=False):
     has_approval: bool
     has_keys: bool  # `Execution.key_rows` is set.
     shares_keys: bool  # They may use the key rows of other executions.
+    has_move_problem: bool = False  # `Saga.move_problem` is set.
 
     @property
     def status(self) -> str:
@@ -89,6 +90,7 @@ def group_of(x: Execution, program: Program, *, has_timer: bool) -> SleepGroup:
         has_approval,
         x.key_rows is not None,
         bool(x.key_rows and (x.key_rows[1:] or x.origin or (x.saga is not None and x.saga.restarted_from))),
+        x.saga is not None and bool(x.saga.move_problem),
     )
 
 

@@ -23,6 +23,7 @@ from node.features.executions.blockers.report import Blocker, BlockerReport
 from node.features.executions.explanations.cleanup import explain_cleanup
 from node.features.executions.explanations.functions import is_nondeterministic
 from node.features.executions.explanations.leader_view import LeaderView
+from node.features.executions.explanations.restarts import restart_reason
 from node.features.executions.explanations.slot_holders import is_stalled, limit_text, stall_of
 from node.features.executions.explanations.step_waits import explain_attempt
 from node.features.executions.explanations.why import explain_whole
@@ -54,7 +55,7 @@ async def add_waiting_executions(report: BlockerReport, leader: Coordinator) -> 
     """Add the limits that executions are waiting for, and count the executions of every blocker."""
     scan = _Scan(report, leader)
     live = leader.state.executions.representatives(
-        lambda group: group.is_delayed
+        lambda group: group.is_delayed or group.has_move_problem
     )  # The others are not blocked.
     async for x, count in scan_in_chunks(live):
         if not x.status and not x.ending and report.sees(x.tenant, x.workflow_id):
@@ -79,7 +80,7 @@ class _Scan:
         self.steps_explained = 0
 
     def add(self, x: Execution, count: int) -> None:
-        """Add an execution. A delayed one may stand for `count` sleeping executions."""
+        """Add an execution. It may stand for `count` sleeping executions."""
         program = self._state.definitions[x.plan].program
         if x.paused is not None and x.starter is not None and x.starter.is_backlog:
             self._report.count(("trigger", x.starter.table, x.tenant, x.starter.name), x, needs_action=True)
@@ -97,6 +98,17 @@ class _Scan:
             self._add_cleanup(x, program, "cleanup_blocked" if problem == "blocked" else "cleanup_failed")
         if is_nondeterministic(self._state, x, program):
             self._add_nondeterministic(x, program)
+        if x.saga is not None and x.saga.move_problem:
+            self._add_unmoved(x, program, count)
+
+    def _add_unmoved(self, x: Execution, program: Program, count: int) -> None:
+        cause = ("restart", x.tenant, x.workflow_id, x.workflow_version)
+        if self._is_new(cause) and (reason := restart_reason(x, program)):
+            text = f"execution {x.id}: {reason.text}"
+            self._report.add(
+                cause, Blocker(reason.code, text, reason.to_change, True, x.tenant, x.workflow_id)
+            )
+        self._report.count(cause, x, executions=count)
 
     def _add_nondeterministic(self, x: Execution, program: Program) -> None:
         cause = (NONDETERMINISTIC, x.tenant, x.workflow_id)

@@ -41,6 +41,7 @@ from node.features.executions.explanations.functions import (
 )
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.leftovers import leftover_reasons
+from node.features.executions.explanations.restarts import restart_reason
 from node.features.executions.explanations.slot_holders import explain_turn, held_up_text, holders_text
 from node.features.executions.explanations.start_waits import explain_pending_start
 from node.features.executions.explanations.step_waits import explain_attempt
@@ -149,6 +150,8 @@ def explain_whole(
         reason = f" ({x.paused.reason})" if x.paused.reason else ""
         text = f"paused{by} since {format_utc(x.paused.since)}, {format_span(view.now - x.paused.since)} ago{reason}"
         return text, f"thaiyyal-node executions resume {x.id}"
+    if x.is_migrating and x.saga is not None and x.saga.moving_to:
+        return f"it has restarted, and is moving to version {x.saga.moving_to} before its first step", ""
     if x.is_migrating:
         text = "waiting to migrate: no new steps are started until the running ones have ended"
         return text, f"thaiyyal-node workflows migrations {x.workflow_id} --stop"
@@ -194,6 +197,8 @@ def _reasons(state: State, x: Execution, program: Program, view: LeaderView) -> 
     yield from cleanup_reasons(x, program)
     if warning := history_warning(state, x, program):
         yield warning
+    if restart := restart_reason(x, program):
+        yield restart
     count = 0
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():

@@ -28,6 +28,7 @@ from node.features.workflows.migrations.state import (
     STOPPED,
     MigrationFindingGroup,
 )
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.json_fields import (
     Convert,
     Count,
@@ -39,7 +40,7 @@ from node.schema.json_fields import (
     from_fields,
     schema_name,
 )
-from thaiyyal.api.workflows.names import parse_pin
+from thaiyyal.api.workflows.names import LIVE, parse_pin
 
 TAG: Final = "migrations"
 TAG_ABOUT: Final = "Migrate running executions to another version of their workflow"
@@ -54,10 +55,10 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     `resend_unknown` also moves executions with an in-doubt write, which is sent again with the same key. `wait_s` is
     how long an execution is paused while a running step finishes. After that, it is refused and continues on its own
-    version.
+    version. With `at_restart`, executions move when they next restart, and by default all of them do.
     """
 
-    to: _Version | _Name
+    to: _Version | _Name = LIVE
     from_: _Version | None = field(name="from", default=None)
     executions: Annotated[list[_Execution], Meta(min_length=1, max_length=q.migration_named_max)] | None = (
         None
@@ -65,6 +66,7 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
     resend_unknown: bool = False
     wait_s: Annotated[float, Meta(ge=1, le=86_400)] = 600.0
     reason: ReasonText = ""
+    at_restart: bool = False
 
 
 def _largest_first(groups: list[MigrationFindingGroup]) -> list[MigrationFindingGroup]:
@@ -82,6 +84,7 @@ class MigrationResponse(Struct, frozen=True, kw_only=True):
     workflow_id: str
     from_version: Count | None
     to_version: Count
+    at_restart: Annotated[bool, Doc("Whether the executions in `moved` only move when they next restart.")]
     status: Annotated[str, Schema(enum=[DRY_RUN, RUNNING, COMPLETED, STOPPED])]
     by: str
     reason: str
@@ -185,7 +188,11 @@ async def stop_migration(call: Call) -> MigrationResponse:
 
 
 async def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
-    if body.from_ is None and body.executions is None:
+    if body.at_restart:
+        call.check_level(
+            LEVEL_0_24, "migrations with `at_restart`"
+        )  # An older leader would ignore the field.
+    elif body.from_ is None and body.executions is None:
         message = "specify the executions to migrate: a version in `from`, or their ids in `executions`"
         raise ApiError("missing_field", message, problems=[Problem("from", message)])
     try:
@@ -194,9 +201,16 @@ async def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
         raise invalid_value("to", str(error)) from None
     ids = body.executions and [await execution_named(call, id) if "/" in id else id for id in body.executions]
     return q.MigrationRequest(
-        call.parameters["id"], to, body.from_, ids, body.resend_unknown, body.wait_s, body.reason
+        call.parameters["id"],
+        to,
+        body.from_,
+        ids,
+        body.resend_unknown,
+        body.wait_s,
+        body.reason,
+        body.at_restart,
     )
 
 
 def _response(view: q.MigrationView) -> MigrationResponse:
-    return from_fields(MigrationResponse, view, view.row, view.counted)
+    return from_fields(MigrationResponse, view, view.row, view.counted, at_restart=bool(view.row.restart_to))

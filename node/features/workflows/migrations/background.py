@@ -18,6 +18,7 @@ from node.coordinator.state.tables import encode
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.preparation import MigrationPreparer, pending_executions
 from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.restart_mover import RestartMover
 from node.features.workflows.migrations.state import (
     MIGRATIONS,
     PROGRESS,
@@ -63,13 +64,20 @@ class Migrator(BackgroundService):
         self._coordinator = coordinator
         self._wake = asyncio.Event()
         self._queues: dict[MigrationKey, _MigrationQueue] = {}
+        self._restarts = None if coordinator is None else RestartMover(coordinator)
         if coordinator is not None:
             coordinator.leader.timers.listeners[MIGRATIONS.name] = lambda _: self._wake.set()
             coordinator.leader.on_leadership_change.append(lambda _: self._wake.set())
             self._wake.set()
 
     async def run(self) -> None:
-        """Advance the running migrations until cancelled."""
+        """Advance the running migrations, and move restarted executions, until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            if self._restarts is not None:
+                tasks.create_task(self._restarts.run())
+            await self._run_migrations()
+
+    async def _run_migrations(self) -> None:
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -193,7 +201,7 @@ class _MigrationQueue:
         command, work = MoveExecutions(self._tenant, row.id, preparer.target, {}, []), 0
         for number, id in due:
             try:
-                found = await preparer.prepare(id)
+                found = await (preparer.forecast_restart if row.restart_to else preparer.prepare)(id)
             except CannotMigrate as error:
                 command.turns.append(MigrationItem(id, number, refusal=error.finding))
                 continue

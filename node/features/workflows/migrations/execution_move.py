@@ -68,9 +68,14 @@ def pause_for_migration(t: Transition, x: Execution) -> None:
         pause_ready_attempts(t, x, t.state.definitions[x.plan].program)
 
 
+def pending_version(x: Execution) -> int:
+    """Return the version that a successor waits to move to before its first step, or 0."""
+    return x.saga.moving_to if x.is_migrating and x.saga is not None else 0
+
+
 def resume_after_migration(t: Transition, x: Execution) -> None:
-    """Resume the execution on the version that it now has."""
-    if x.is_migrating:
+    """Resume the execution on the version that it now has, unless its restart has yet to move it."""
+    if x.is_migrating and not pending_version(x):
         t.touch(x)
         x.is_migrating = False
         resume_paused_attempts(t, x, t.state.definitions[x.plan].program)
@@ -94,6 +99,8 @@ def move_execution(
     t.touch(x)
     t.recorder.record_previous(x, is_migration=True)
     report_biased_outcome(t, x)
+    if x.saga is not None:
+        x.saga.restart_to, x.saga.moving_to, x.saga.move_problem = "", 0, ""
     skipped = {versions.old.ids[step] for step in fit.past.settled if step not in fit.past.results}
     pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))
     version_fields: dict[str, Any] = {

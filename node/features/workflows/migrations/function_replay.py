@@ -49,6 +49,11 @@ def is_replayed(x: Execution, replayed: ReplayedCalls | None) -> bool:
     return x.calls is None or (replayed is not None and replayed.progress == progress_of(x.calls))
 
 
+def nothing_replayed(x: Execution) -> ReplayedCalls | None:
+    """Return the result of replaying a successor that has had no turn."""
+    return None if x.calls is None else ReplayedCalls(progress_of(x.calls), [], [])
+
+
 def call_targets(plan: Plan) -> CallTargets:
     """Return the type and the Python step of each step, and those of its compensation."""
     own = {

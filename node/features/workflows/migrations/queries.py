@@ -33,6 +33,7 @@ from node.features.workflows.migrations.state import (
     paused_by,
     total_counts,
 )
+from thaiyyal.api.workflows.names import LIVE
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -53,6 +54,7 @@ class MigrationRequest(Struct, frozen=True, array_like=True):
     resend_unknown: bool = False
     wait_s: float = 600.0
     reason: str = ""
+    at_restart: bool = False
 
 
 class MigrationView(Struct, frozen=True, array_like=True):
@@ -75,13 +77,14 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
         row, target = await _plan_migration(leader, "", self.wanted)
         preparer, paused, yielded_at = MigrationPreparer(leader, target), 0, leader.clock.monotonic()
         counts, movable = MigrationCounts(), list[str]()
+        prepare = preparer.forecast_restart if row.restart_to else preparer.prepare
         async for pending in pending_executions(leader, own_tenant(), row):
             id = pending.id
             if leader.clock.monotonic() - yielded_at > _YIELD_INTERVAL_S:
                 await asyncio.sleep(0)
                 yielded_at = leader.clock.monotonic()
             try:
-                if (found := await preparer.prepare(id)) is None:
+                if (found := await prepare(id)) is None:
                     continue
                 x, versions, inputs, replayed = found
                 fit = MigrationFit(
@@ -212,7 +215,7 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
     if len(sides := workflow.versions_for(request.to)) != 1:
         points = f"versions {sides[0].version} and {sides[1].version}" if sides else "no version"
         raise Conflict(f"{name}@{request.to or 'live'} points to {points}: specify the version by its number")
-    if request.from_version == version.version:
+    if request.from_version == version.version and not request.at_restart:
         raise RequestInvalid(f"`from` and `to` are both version {version.version}")
     if request.from_version is not None and request.from_version > workflow.versions[-1].version:
         # A lower version may be deleted and still have executions.
@@ -229,5 +232,6 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
         reason=request.reason,
         up_to=state.accepted,
         started_at=leader.cluster_clock.now(),
+        restart_to=str(request.to or LIVE) if request.at_restart else "",
     )
     return row, version.plan

@@ -75,6 +75,12 @@ REFUSALS: Final = {
     "still_running": "{step} was still running when the migration stopped waiting: migrate again, or wait "
     "longer (--hold-for)",
     "not_compiled": "the leader cannot compile one of the two versions: {other}",
+    "no_restart": "its version never restarts: migrate it without --at-restart",
+    "input_renamed": "the new version removes the input {other} and adds another one, so a value may be lost: "
+    "retain the old input in the new version",
+    "signal_invalid": "an unread signal {other} does not have the type that the new version declares",
+    "version_deleted": "that version was deleted",
+    "move_failed": "an unexpected error occurred; see the leader's log",
     "others": "other reasons",
 }
 EFFECTS: Final = {

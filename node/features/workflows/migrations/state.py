@@ -13,7 +13,6 @@ from zlib import crc32
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.authorization.tenants import key_of
 from node.coordinator.run.interventions.operation_rules import remember_operation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
@@ -28,12 +27,20 @@ from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.execution_move import (
     move_execution,
     pause_for_migration,
+    pending_version,
     resume_after_migration,
 )
 from node.features.workflows.migrations.function_replay import ReplayedCalls, is_replayed
 from node.features.workflows.migrations.inputs import MigratedInputs, check_defaults_visible
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
+from node.features.workflows.migrations.restart_moves import (
+    mark_for_restart,
+    move_successor,
+    plan_of,
+    refuse_successor,
+)
 from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.json_fields import Count, Doc, Flattened, schema_name
 
 migration_held_max: Final = 100
@@ -101,6 +108,16 @@ class Migration(Struct, array_like=True, kw_only=True, frozen=True):
     ended_at: float = 0.0
     outcome: str = ""  # If set while running, the leader must end it for this reason.
     counted: MigrationCounts | None = None  # The totals of all slices, set at the end.
+    restart_to: str = ""  # If set, executions are only marked to restart on this version or label.
+
+    def selects(self, version: int | None) -> bool:
+        """Return whether the executions of a version are processed.
+
+        Those on the target version are marked only on request, which is how a user replaces an earlier mark.
+        """
+        if self.from_version is not None:
+            return version == self.from_version
+        return version != self.to_version or (bool(self.restart_to) and self.executions is not None)
 
 
 class MigrationRows(Rows[MigrationKey, Migration]):
@@ -193,9 +210,7 @@ def _add(
 
 def target_of(state: State, tenant: str, migration: Migration) -> bytes | None:
     """Return the hash of the target plan, or None if that version was deleted."""
-    workflow = state.workflows.get(key_of(tenant, migration.workflow_id))
-    version = workflow.find_version(migration.to_version) if workflow is not None else None
-    return version.plan if version is not None else None
+    return plan_of(state, tenant, migration.workflow_id, migration.to_version)
 
 
 class CreateMigration(Command, frozen=True, tag=320):
@@ -229,9 +244,8 @@ class CreateMigration(Command, frozen=True, tag=320):
         row = self.migration
         source = "" if row.from_version is None else f" from version {row.from_version}"
         summary = f"{row.id}: {row.total} executions{source} to version {row.to_version}"
-        return AuditDescription(
-            "startMigration", row.workflow_id, summary + ", resend_unknown" * row.resend_unknown
-        )
+        summary += ", resend_unknown" * row.resend_unknown + ", at_restart" * bool(row.restart_to)
+        return AuditDescription("startMigration", row.workflow_id, summary)
 
 
 class EndMigration(Command, frozen=True, tag=321):
@@ -325,10 +339,48 @@ class MoveExecutions(InternalCommand, frozen=True, tag=322):
             if x is None or x.number != item.number:
                 progress.counted.ended += 1
                 continue
-            refusal = item.refusal or _migrate_one(t, row, progress, x, versions[x.plan], item, until)
+            if item.refusal is not None:
+                refusal: MigrationFinding | None = item.refusal
+            elif row.restart_to:
+                refusal = mark_for_restart(
+                    t, x, row.restart_to, migration=row.id, by=row.by, reason=row.reason
+                )
+                progress.counted.moved += refusal is None
+            elif x.plan in versions:
+                refusal = _migrate_one(t, row, progress, x, versions[x.plan], item, until)
+            else:  # Its restart has moved it since the leader prepared it, so the leader prepares it again.
+                refusal, progress.held[x.id] = None, until
+                pause_for_migration(t, x)
             if refusal is not None:
                 count_finding(progress.counted.refusals, refusal, x.id)
                 resume_after_migration(t, x)
+
+
+class MoveSuccessors(InternalCommand, frozen=True, tag=324):
+    """Moves restarted executions to a version, or lets them continue on their own. Repeating it changes nothing."""
+
+    feature_level = LEVEL_0_24
+    tenant: str
+    version: int
+    target: bytes
+    bridges: dict[bytes, MigrationDiff]  # Keyed by source plan.
+    successors: list[MigrationItem]
+
+    def apply(self, t: Transition) -> None:
+        state = t.state
+        for item in self.successors:
+            t.settle_slots()
+            x = state.executions.get(item.id)
+            if x is None or x.number != item.number or pending_version(x) != self.version:
+                continue
+            if (
+                item.refusal is not None
+                or plan_of(state, x.tenant, x.workflow_id, self.version) != self.target
+            ):
+                refuse_successor(t, x, item.refusal or MigrationFinding("version_deleted"))
+                continue
+            old, new = state.definitions[x.plan].program, state.definitions[self.target].program
+            move_successor(t, x, VersionPair(old, new, self.bridges[x.plan]), item.given or MigratedInputs())
 
 
 def _migrate_one(

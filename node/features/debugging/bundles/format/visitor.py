@@ -152,7 +152,9 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "ChildLink": {FieldContent.OURS: "step execution_id"},
     "LostLoop": {FieldContent.OURS: "step"},
     "Saga": {
-        FieldContent.OURS: "running_key waits_for outcome finally_status restart_step restarted_from restarted_as",
+        FieldContent.OURS: "running_key waits_for outcome finally_status restart_step restarted_from restarted_as "
+        "restart_to",
+        FieldContent.ERROR: "move_problem",
         FieldContent.BY_PLACE: "pending due stopping",
     },
     "Compensation": {
