@@ -293,7 +293,7 @@ async def test_no_route_reveals_or_changes_the_data_of_another_tenant(served: No
         before = await owned()
         assert sum(text.count(MARK) for text in before) > 3
         for path, operations in json.loads((await ask(acme, "GET", "/v1/openapi.json"))[1])["paths"].items():
-            if path.endswith(("/events", "/changes", "/live")):
+            if path.endswith(("/events", "/changes", "/live", "/stream")):
                 continue  # These streams never end.
             place = re.sub(
                 r"\{\w+\}", ids.get(path.split("/")[2] if path.count("/") > 1 else "", "thing"), path
@@ -341,7 +341,7 @@ def test_schemathesis_finds_no_response_that_violates_the_openapi_document(
         *phases,
         "--checks=all",
         "--exclude-checks=positive_data_acceptance,negative_data_rejection",
-        r"--exclude-path-regex=/(\{id\}/events|changes|logs/live)$",
+        r"--exclude-path-regex=/(\{id\}/events|\{id\}/stream|changes|logs/live)$",
         "--generation-database=none",  # The database would never be read.
         "--request-timeout=120",  # Installing an integration can take longer than the default of 10 s.
         "--max-response-time=120",

@@ -227,7 +227,7 @@ class Run:
 
     async def _run_task(self, task):
         nothing = dict.fromkeys(
-            ("report_log", "report_heartbeat", "report_metered", "last_heartbeat"), _nothing
+            ("report_log", "report_start", "report_heartbeat", "report_metered", "last_heartbeat"), _nothing
         )
         user_steps.current_attempt.set(SimpleNamespace(task=task, cancelled=False, step="", **nothing))
         return await run_segment(self._plans[task.plan_hash], task, self._services)

@@ -119,9 +119,9 @@ class _StreamReader:
                 try:
                     page = await self._next_page()
                     if page and has_ended and not page.entries and self._execution.restarted_as:
+                        successor = await _get(self._call, self._execution.restarted_as)
                         events = b"".join(self._gap_events(page))
-                        self._execution = await _get(self._call, self._execution.restarted_as)
-                        self._after, self._reported, page = 0, set(), None
+                        self._execution, self._after, self._reported, page = successor, 0, set(), None
                     else:
                         events = await self._render(page) if page else b""
                 except ThaiyyalError as error:

@@ -54,8 +54,8 @@ class StreamService(BackgroundService):
         now = time.time()
         for given in lines:
             self._number += 1
-            key, fields = f"{given.execution_id}{STREAM_SUFFIX}", given.fields
-            fields = {"cause": f"{self._node.node_id} {self._number}"} | fields
+            key = f"{given.execution_id}{STREAM_SUFFIX}"
+            unique = {"cause": f"{self._node.node_id} {self._number}"}
             line = StepLine(
                 "",
                 self._number,
@@ -66,7 +66,7 @@ class StreamService(BackgroundService):
                 given.attempt,
                 given.stream,
                 given.text,
-                fields,
+                unique | given.fields,
             )
             if self._outbox_bytes < OUTBOX_BYTES_MAX:
                 self._gaps.discard(key)
@@ -74,7 +74,7 @@ class StreamService(BackgroundService):
                 continue
             elif line.text:
                 self._gaps.add(key)
-                line = replace(line, stream=GAP, text=DROPPED)
+                line = replace(line, stream=GAP, text=DROPPED, fields=unique)
             self._outbox.append(line)
             self._outbox_bytes += stored_size(line.text)
         if not self._receipts or self._receipts[-1][0] < self._outbox[-1].number:
