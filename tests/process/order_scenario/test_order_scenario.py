@@ -306,6 +306,8 @@ def back_up_and_restore(shop):
     payments = shop.admin.list(workflow="charge", limit=200).executions
     logged = [line.text for each in payments for line in shop.admin.logs(each.id)]
     assert "Booked the fee of small-0." in logged
+    paid = [each.id for each in payments if each.status == "completed"]
+    assert {"booked": "small-0"} in [event.value for id in paid for event in shop.admin.stream(id)]
 
 
 def close_the_statement(shop):
