@@ -441,3 +441,6 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     key_owner: str = ""  # The name that owns the keys of executions without a workflow ID.
     function_version: int = 1  # The `version` of the `code` step.
     restarts_on_live: bool = False  # The policy `restart_version` is `live`.
+    on_bug: str = ""  # This and the next two are from the `code` step too.
+    patches: tuple[str, ...] = ()
+    message_handlers: dict[str, str] = {}  # signal | update | query, by name

@@ -43,7 +43,7 @@ from node.language.v2.expressions.templates import StepData
 from node.language.v2.key_scopes import key_owner_of, key_scopes_of
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.approval_decisions import approver_requirements_of
-from node.language.v2.steps.code import function_version, is_code_step
+from node.language.v2.steps.code import function_settings, is_code_step
 from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 from node.language.values import Value
@@ -215,9 +215,7 @@ class Plan:
             code_step=self.code_step,
             key_scopes={step.index: scopes[step.id] for step in self.steps if step.id in scopes},
             key_owner=key_owner_of(self.definition, self.hash) if self.language_version > 1 else "",
-            function_version=1
-            if self.code_step is None
-            else function_version(self.steps[self.code_step].step),
+            **({} if self.code_step is None else function_settings(self.steps[self.code_step].step)),
         )
 
     def _approver_requirements(self) -> dict[int, ApproverRequirements]:

@@ -20,6 +20,7 @@ Running:
     replays.py            starts a function, and selects the rules of asyncio for its history
     function_run.py       one function's calls, events and replay
     call_comparison.py    compares a replayed call with the recorded one
+    bugs.py               tells bugs, which can pause the execution, from deliberate failures
     failures.py           turns the function's exception into an error with a source line
     inspection.py         replays a function outside a turn, and describes its local variables
     values/               converts and checks the values that enter and leave a function

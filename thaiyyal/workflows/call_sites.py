@@ -24,7 +24,7 @@ from thaiyyal.contract.type_hints import has_flag
 from thaiyyal.step_types import UserStepType
 from thaiyyal.workflows import callbacks
 from thaiyyal.workflows.computed_policies import COMPUTABLE
-from thaiyyal.workflows.declarations import DeclaredWorkflow, declaration_of
+from thaiyyal.workflows.declarations import NAME, DeclaredWorkflow, declaration_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import problem_of_call
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, last_name, reachable_sources
@@ -110,6 +110,7 @@ class CallSites:
         self.all: Final[list[CallSite]] = []
         self.by_line: Final[dict[tuple[str, int], list[CallSite]]] = {}
         self.signals: Final[list[SignalType]] = []
+        self.patches: Final[dict[str, None]] = {}
         self._by_content: dict[str, CallSite] = {}
         self._ids = {declared.name}
         self._context_name = next(iter(signature_of(function).parameters))
@@ -136,6 +137,8 @@ class CallSites:
         called = source.resolve(node.func)
         if not source.is_method and (problem := problem_of_call(called, node) or _problem_of_step(called)):
             raise WorkflowInvalid(problem, source.file, node.lineno)
+        if last_name(node.func) == "patched" and self.is_context_call(source, node):
+            self.patches[constant_name(source, node, "a patch")] = None
         if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS or _is_foreign(node):
             return
         for policy in (policies := self._policies_of(source, node.func.value)):
@@ -398,6 +401,15 @@ def _hint(source: FunctionSource, node: ast.Call, position: int) -> Any:
     given = [*node.args[position:], *(each.value for each in node.keywords if each.arg == "type")]
     hint = source.constant(given[0]) if given else None
     return Any if hint is None or hint is UNKNOWN else hint
+
+
+def constant_name(source: FunctionSource, node: ast.Call, what: str) -> str:
+    """Return the name that is the first argument of a call. Raises `WorkflowInvalid`."""
+    name = source.constant(node.args[0]) if node.args else UNKNOWN
+    if type(name) is not str or not NAME.match(name):
+        text = f"the name of {what} must be a constant of up to 100 letters, digits, `_`, `-` and `.`"
+        raise WorkflowInvalid(text, source.file, node.lineno)
+    return name
 
 
 def _keywords(source: FunctionSource, node: ast.Call, what: str) -> dict[str, Any]:

@@ -252,6 +252,12 @@ class WorkflowContext:
         exact = None if dumped is None else {"inputs": stored | dumped}
         self._run.restart(*self._prepare("restart", "restart", {"inputs": stored | inputs}, exact))
 
+    def patched(self, name: str, /) -> bool:
+        """Return False while the function replays history from before this change of its code, and True afterwards."""
+        if name not in self._run.sites.patches:
+            raise ValueError(f"ctx.patched({name!r}) was not found when the workflow was deployed")
+        return self._run.is_patched(name)
+
     def now(self) -> datetime:
         """Return the time of the latest event, such as the end of a call, in UTC."""
         return datetime.fromtimestamp(self._run.started_at + self._run.loop.now, UTC)

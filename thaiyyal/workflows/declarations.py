@@ -19,7 +19,7 @@ As an input, it is stored with the execution, so it also applies after a retry o
 node/language/exact_results.py.
 """
 
-_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.\-]{0,99}\Z")
+NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.\-]{0,99}\Z")
 
 
 @dataclass(frozen=True, eq=False)
@@ -89,7 +89,7 @@ def workflow(
 
 
 def _check(id: object, function: Callable[..., Any]) -> None:
-    if not isinstance(id, str) or not _NAME.match(id):
+    if not isinstance(id, str) or not NAME.match(id):
         raise StepTypeError(
             f"{id!r} is not a valid workflow ID; use up to 100 letters, digits, `_`, `-` and `.`, "
             "starting with a letter or a digit"

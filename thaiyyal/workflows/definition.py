@@ -36,11 +36,17 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
     check_awaits(sites)
     check_annotations(declared, sites)
     name, classes, unused = declared.name, declared.classes, set(declared.classes) - inputs.keys()
+    own_policy = with_seconds(dict(declared.policy or {}))
+    if (on_bug := own_policy.pop("on_bug", None)) not in (None, "pause", "fail"):
+        text = f'the policy on_bug must be "pause" or "fail", not {on_bug!r}'
+        raise WorkflowInvalid(text, sites.sources[0].file, sites.sources[0].node.lineno)
+    settings = {"on_bug": on_bug, "patches": list(sites.patches)}
     nodes: list[Json] = [
         {
             "id": name,
             "type": "code",
-            "data": {"function": name, "version": FUNCTION_VERSION},
+            "data": {"function": name, "version": FUNCTION_VERSION}
+            | {key: each for key, each in settings.items() if each},
             "policy": _FUNCTION_POLICY,
             "location": sites.location,
         }
@@ -81,7 +87,7 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
         "description": read_docstring(inspect.getdoc(declared.function) or "").summary,
         "inputs": inputs,
         "types": declared_types(declared),
-        "policy": with_seconds(dict(declared.policy or {})),
+        "policy": own_policy,
         "subject": declared.subject,
     }
     found = {"language": 2, "workflow_id": name} | {key: value for key, value in optional.items() if value}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextvars import Context
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from typing import Any, Final, NoReturn
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.asyncio_rules import OLD_BUILTINS
+from thaiyyal.workflows.bugs import FunctionBug, is_bug, will_escape
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
@@ -96,6 +98,13 @@ class FunctionRun:
         self.failure: StepFailed | None = None
         self.failed_at = 0
         self._mismatch = ""
+        self.on_bug = ""
+        """The latest `on_bug` of a request (turns.py)."""
+        self._has_registered = False
+        self._is_failing = False  # A bug has not paused the function, which is now unwinding.
+        self._bug: FunctionBug | None = None
+        self.unpatched: Final[dict[str, None]] = {}
+        """The names for which `ctx.patched` has returned False."""
         self._load_error: Exception | None = None
         self._refusals = 0
         self._is_abandoned = self._is_cancelled = self._has_returned = self._has_cancelled_calls = False
@@ -128,7 +137,7 @@ class FunctionRun:
     ) -> None:
         """Start the function if necessary, and pass these events to it.
 
-        Raises `StepFailed` with the code `nondeterministic` if the function differs from its history.
+        Raises `FunctionBug`, or `StepFailed` with the code `nondeterministic` if the function differs from its history.
         """
         self._log = log
         patches, needs_watch = imported_names(self.sites)
@@ -185,6 +194,7 @@ class FunctionRun:
             if main and self.supervisor.should_interrupt(
                 is_stuck=not self.open, is_cancelled=self._is_cancelled
             ):
+                self._judge(self.supervisor.raised, is_of_task=True)
                 self.activity.is_ending = True
                 main.cancel()
                 self.loop.run_until_idle()
@@ -192,7 +202,7 @@ class FunctionRun:
             pass
         if self._load_error is not None:
             raise self._load_error
-        if not self.outcome and not self._mismatch and not self.open:
+        if not (self.open or self.outcome or self._mismatch or self._bug):
             text = (
                 "the function waits for something that can never happen, because none of its calls is running"
             )
@@ -201,6 +211,8 @@ class FunctionRun:
             if self.timers.endless_at:
                 text += f"; the duration of the timer at {self.timers.endless_at} must be below 95 years"
             self._abandon(self._waiting_location(), text, "deadlock")
+        if self._bug is not None:
+            raise self._bug
         if self.outcome and not self._has_cancelled_calls:
             self._has_cancelled_calls = True
             for number in list(self.open):
@@ -278,6 +290,7 @@ class FunctionRun:
         elif self.matched is not None:
             self.matched.append([step, location])
         self.calls += 1
+        self._has_registered |= site.method == "undo"
         return number
 
     def _recorded_call(self, number: int) -> list[Any]:
@@ -303,6 +316,8 @@ class FunctionRun:
             return await future
         if self.activity.forgotten.report() and not (self._is_cancelled or self.activity.is_ending):
             return await future  # The function is cancelled instead.
+        if (handled := sys.exception()) is not None:
+            self._judge_early(handled)
         is_signal = site.type == SIGNAL_TYPE
         if is_signal and self.supervisor.restart:  # The next execution gets the signal.
             return await self.activity.wait_for_call(future, site, location, -1)
@@ -375,14 +390,16 @@ class FunctionRun:
         except BaseException as raised:
             error, self.activity.forgotten.has_unwound = raised, True
         self._has_returned, ended_at = True, self.received - 1
+        self._judge(error)
         self.activity.is_ending = True
         if not self._is_abandoned:
             await self.activity.finish_retried_tasks(error)
             await self.loop.end_tasks(closes_generators=self.version > 1)
             self.activity.forgotten.function_ended(self.frame)
         error = self.supervisor.final_error(error)
+        self._judge(error, is_of_task=error is self.supervisor.raised)
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
-        self.new_cut_offs = self.activity.cut_offs() if self.received > self._recorded_events else []
+        self.new_cut_offs = self.activity.cut_offs() if self.is_live else []
         for number in reversed(self.activity.held_signals.calls()) if error is None or restart else ():
             if number >= len(self._recorded) or not self._recorded[number][3]:
                 self.new_cancellations.insert(0, [number, self.received])  # Its signal is the oldest.
@@ -405,10 +422,12 @@ class FunctionRun:
 
     def _abandon(self, location: str, text: str, code: str) -> None:
         """Fail the function without running any more of its code."""
+        failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
+        if not self.outcome and is_bug(failure) and self._pauses():
+            self._bug = FunctionBug(failure.message, code=code, retryable=False)
         self._is_abandoned = self.loop.is_stopped = True
         if not self.outcome:
-            self.outcome, self.failed_at = "failed", self.received - 1
-            self.failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
+            self.outcome, self.failed_at, self.failure = "failed", self.received - 1, failure
 
     def _forbid(self, frame: FrameType, problem: str) -> NoReturn:
         self._abandon(self.activity.location_of(frame), problem, "forbidden_call")
@@ -427,7 +446,50 @@ class FunctionRun:
         if frame is not None:  # Otherwise the function has already been left.
             raise _Abandoned
 
+    # ---- bugs
+
+    def _pauses(self) -> bool:
+        """Return whether a bug pauses the execution now."""
+        return (
+            (self.on_bug == "pause" or (self.on_bug == "pause_after_undo" and self._has_registered))
+            and self.is_live
+            and not (self._is_failing or self._is_cancelled or self._is_abandoned)
+        )
+
+    def _judge(self, error: BaseException | None, *, is_of_task: bool = False) -> None:
+        """Stop the function if the exception that will end it is a bug that pauses the execution."""
+        if error is None or not is_bug(error):
+            return
+        if self._pauses():
+            failure, trace = failure_of(error, self.sites, is_of_task=is_of_task)
+            if trace:
+                self.report_log("stderr", trace, {})
+            self._bug = FunctionBug(failure.message, code=failure.code, retryable=False)
+            self._is_abandoned = self.loop.is_stopped = True
+        self._is_failing = True
+
+    def _judge_early(self, handled: BaseException) -> None:
+        """Judge an exception before the cleanup that it has started makes a call, which fixed code would not make."""
+        is_main = asyncio.current_task() is self.main
+        if is_main and is_bug(handled) and will_escape(handled, sys._getframe(), self.sites):
+            self._judge(handled)
+
     # ---- replay
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the function is past the events that earlier turns have passed on."""
+        return self.received > self._recorded_events
+
+    def is_patched(self, name: str) -> bool:
+        """Return False while the function replays events that it had received before its code had this patch."""
+        since = self.generated.marked_at(f"patch {name}")
+        if since > self.received and self.is_live:
+            self.generated.mark(f"patch {name}")
+        elif since > self.received:
+            self.unpatched[name] = None
+            return False
+        return True
 
     def _check_replay(self) -> None:
         """Compare the function with its history, after an event that an earlier turn has already passed on."""
@@ -465,13 +527,13 @@ class FunctionRun:
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
         """Write a log line, unless an earlier turn has already written it."""
-        if self._log is not None and self.received > self._recorded_events:
+        if self._log is not None and self.is_live:
             self._log(stream, text, fields)
 
     def emit(self, text: str) -> None:
         """Emit a value when the turn has succeeded, unless an earlier turn has done so."""
         self._emitted += 1
-        if self._log is not None and self.received > self._recorded_events:
+        if self._log is not None and self.is_live:
             self.new_emitted.append((text, f"{self._retries} {self._cause} {self._emitted}"))
 
     def report_unhandled(self, context: dict[str, Any]) -> None:

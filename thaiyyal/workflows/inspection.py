@@ -12,6 +12,7 @@ For a migration, the request has `matches_calls`. Step IDs are then not compared
 
 - `matched`: `[step, location]` for each recorded call that the function has repeated.
 - `differs_at`: `[location, call]` with an error. The call is -1 if the difference concerns none.
+- `unpatched`: the names for which `ctx.patched` has returned False.
 """
 
 from __future__ import annotations
@@ -55,7 +56,10 @@ def replay(declared: DeclaredWorkflow, request: Mapping[str, Any], *, shows_task
     """Replay a function, and discard it."""
     run, failure = start_run(declared, request, lambda stream, text, fields: None, lambda run: None)
     try:
-        matches = {} if run.matched is None else {"matched": run.matched, "differs_at": run.differs_at}
+        matches: dict[str, Any] = (
+            {} if run.matched is None else {"matched": run.matched, "differs_at": run.differs_at}
+        )
+        matches |= {"unpatched": list(run.unpatched)} if matches else {}
         return matches | {
             "outcome": run.outcome,
             "error": failure and [failure.code, failure.message],

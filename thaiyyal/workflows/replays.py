@@ -8,6 +8,7 @@ from typing import Any, Final
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.asyncio_rules import OLD_RULES, PYTHON
+from thaiyyal.workflows.bugs import FunctionBug
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules
@@ -26,6 +27,7 @@ def start_run(
 
     def attempt(given: Mapping[str, Any], rules: Rules) -> tuple[FunctionRun, StepFailed | None]:
         run = FunctionRun(declared, given, rules)
+        run.on_bug = given.get("on_bug", "")
         run.context.run(prepare, run)
         try:
             run.advance(given["events"], log, WorkflowContext)
@@ -44,6 +46,8 @@ def start_run(
     # The function may modify its values.
     unchanged = pack({**request, "calls": (), "events": loaded}) if request["calls"] else b""
     best, error = attempt(request, usual)
+    if isinstance(error, FunctionBug):  # The function has matched its history.
+        return best, error
     may_be_old = error is not None or (best.version == 1 and _goes_beyond(best, request))
     for rules in others if may_be_old and unchanged and best.loop.depends_on_rules else ():
         again = unpack(unchanged) | {"calls": request["calls"]}

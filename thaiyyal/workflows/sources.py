@@ -25,7 +25,7 @@ from thaiyyal.workflows.errors import WorkflowInvalid
 UNKNOWN: Final[Any] = object()
 """The value of an expression that is known only when the function runs."""
 _KNOWN_FILES_MAX: Final = 1000
-_THAIYYAL: Final = os.path.join(Path(__file__).parent.parent, "")
+THAIYYAL_FOLDER: Final = os.path.join(Path(__file__).parent.parent, "")
 _CONTAINER_ITEMS_MAX: Final = 1000
 _LAYERS_MAX: Final = 20
 
@@ -66,7 +66,7 @@ class OwnFiles:
         return is_own
 
     def _is_own(self, file: str) -> bool:
-        if not file.startswith(self._root) or file.startswith((_THAIYYAL, "<")):
+        if not file.startswith(self._root) or file.startswith((THAIYYAL_FOLDER, "<")):
             return False
         name = self.name_of(file)
         if self._installed is not None:

@@ -9,6 +9,8 @@ A request has these fields:
 - `session`: the value from the previous response, or null for a first turn or a replay.
 - `events`: `[kind, call, time, value]` for each new event, or for all events in a replay. The kinds are 0 for a result,
   1 for a failure, 2 for a cancelled call that has stopped, and 3 for the cancellation of the execution.
+- `on_bug`: `pause` if a bug pauses the execution, `pause_after_undo` if it does so once the function has registered a
+  compensation, or "" if it fails the execution.
 
 Without a session, it also has `version` (that of the `code` step), `inputs`, `exact_result` (see
 `stored_result`), `seed`, `started_at`, and the history to compare the function with:
@@ -23,8 +25,9 @@ Without a session, it also has `version` (that of the `code` step), `inputs`, `e
 
 In a large history, a function that loads it may replace the value of an event, or the arguments of a call.
 
-The response is `{}` if the process does not have the session. If the function has ended, and the node knows all its
-commands, and none of its calls is running, the response is `{"result": …}` or a failure. Otherwise it has:
+The response is `{}` if the process does not have the session, and `{"bug": [code, message]}` if a bug pauses the
+execution. If the function has ended, and the node knows all its commands, and none of its calls is running, the
+response is `{"result": …}` or a failure. Otherwise it has:
 
 - `session`, `received`, and `python`: the minor version of the interpreter, such as `3.15`.
 - `first_call`, and `calls`: `[step, arguments, location, events received before]` for each new call.
@@ -50,6 +53,7 @@ from typing import Any, Final
 
 from thaiyyal.contract.emitted_values import EMIT
 from thaiyyal.workflows.asyncio_rules import PYTHON
+from thaiyyal.workflows.bugs import FunctionBug
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.function_run import FunctionRun, Log
@@ -97,6 +101,8 @@ class TurnHandler:
             if differs is not None:
                 raise differs
             if session is not None:
+                if run.on_bug != "pause":
+                    run.on_bug = request.get("on_bug", "")
                 run.advance(request["events"], log, WorkflowContext)
             for text, cause in run.new_emitted:
                 log(EMIT, text, {"cause": cause})
@@ -107,6 +113,9 @@ class TurnHandler:
                 return {"result": run.result}
             if run.failure is not None and knows_outcome and not has_commands:
                 raise run.failure
+        except FunctionBug as bug:
+            run.discard()
+            return {"bug": [bug.code, bug.message]}
         except BaseException:
             run.discard()
             raise

@@ -84,8 +84,9 @@ class FunctionReplay(Struct, frozen=True):
     error: StepError | None = None
     tasks: list[FunctionTask] = []
     mask: str = ""
-    matched: list[tuple[str, str]] = []  # This and `differs_at` need `matches_calls`. See inspection.py.
+    matched: list[tuple[str, str]] = []  # This and the next two need `matches_calls`. See inspection.py.
     differs_at: tuple[str, int] | None = None
+    unpatched: list[str] = []
 
 
 class _HostResponse(Struct, frozen=True):
@@ -94,6 +95,7 @@ class _HostResponse(Struct, frozen=True):
     tasks: list[list[tuple[str, int, str, str, dict[str, Any]]]]
     matched: list[tuple[str, str]] = []
     differs_at: tuple[str, int] | None = None
+    unpatched: list[str] = []
 
 
 class FunctionReplayer:
@@ -152,7 +154,9 @@ class FunctionReplayer:
                 )  # It may quote values.
                 raise Unavailable(f"{pin} could not replay the function: {reason}") from None
         if matches_calls:  # The result has no values, so nothing is masked or audited.
-            return FunctionReplay(found.outcome, matched=found.matched, differs_at=found.differs_at)
+            return FunctionReplay(
+                found.outcome, matched=found.matched, differs_at=found.differs_at, unpatched=found.unpatched
+            )
         locks = [lock for lock in locks if lock.row not in seeds]
         masked = await self._mask_for_caller(x.tenant, locks) if found.tasks or found.error else ""
         cipher = self.node.vault.encryptor(x.tenant) or NO_ENCRYPTION

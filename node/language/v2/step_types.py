@@ -182,7 +182,12 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
             loop="body",
         ),
         "code": StepShape(
-            (F("function", "text", True, fixed=True), F("version", "integer", least=1, most=2, fixed=True)),
+            (
+                F("function", "text", True, fixed=True),
+                F("version", "integer", least=1, most=2, fixed=True),
+                F("on_bug", "text", choices=("pause", "fail"), fixed=True),
+                *(F(name, "texts", fixed=True) for name in ("patches", "signals", "updates", "queries")),
+            ),
             (code.CALL_PORT,),
             loop=code.CALL_PORT,
         ),

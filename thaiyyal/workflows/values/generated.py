@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -19,17 +20,37 @@ class GeneratedValues:
 
     A record is `{"key", "fields"}`. Its key is a digest of the raw data and its name, and the number of their
     occurrence. It names no call, so it survives a retry or a migration, and does not match data that a fork replaces.
+    A record can also be a mark, `{"key", "at"}`, such as that of a patch.
     """
 
     def __init__(self, request: Mapping[str, Any], received: Callable[[], int]) -> None:
         self._received: Final = received
         self._version: Final[int] = request.get("version", 1)
         self._is_recording: Final = self._version > 1  # It needs feature level 21.
-        self._recorded: Final = {each["key"]: each["fields"] for each in request.get("generated", ())}
+        self._recorded: Final[dict[str, Additions]] = {}
+        self._marks: Final[dict[str, float]] = {}
         self._before: Final = {each["key"]: each["fields"] for each in request.get("generated_before", ())}
         self._occurrences: Final[Counter[str]] = Counter()
         self.new: list[list[Any]] = []
         """`[record, events received before]` for each record that the node does not have yet."""
+        self.add_records(request.get("generated", ()))
+
+    def add_records(self, records: Iterable[Mapping[str, Any]]) -> None:
+        """Add records that earlier turns have reported."""
+        for each in records:
+            if "at" in each:
+                self._marks[each["key"]] = min(each["at"], self.marked_at(each["key"]))
+            else:
+                self._recorded[each["key"]] = each["fields"]
+
+    def mark(self, key: str) -> None:
+        """Record that something applies from the current event on."""
+        self._marks[key] = at = self._received()
+        self.new.append([{"key": key, "at": at}, at])
+
+    def marked_at(self, key: str) -> float:
+        """Return the number of events at the earliest mark with this key, or infinity."""
+        return self._marks.get(key, math.inf)
 
     def load(self, data: Any, hint: Any, name: str, *, is_checked: bool, source: str = "") -> tuple[Any, Any]:
         """Return the value of some data, and the data with its generated fields. Raises `ConversionError`.

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar
 
 from node.coordinator.engine import DRAFT_SUFFIX
+from node.coordinator.run.calls.turn_inputs import turn_input_of
 from node.coordinator.run.encoded_values import with_item
 from node.coordinator.run.retries.in_doubt_writes import key_suffix
 from node.coordinator.state.commands import Command
@@ -80,7 +81,7 @@ def task_for(
         x.shared if has_state else None,
         x.context,
         item,
-        x.calls.turn_input(early) if x.calls is not None and not path else attempt.resume,
+        turn_input_of(x, program, level, early) if x.calls is not None and not path else attempt.resume,
         key,
         deadline_s,
         attempt.heartbeat,

@@ -14,6 +14,7 @@ from node.coordinator.run.calls.events import (
     set_session,
 )
 from node.coordinator.run.calls.history_size import exceeded_size
+from node.coordinator.run.calls.turn_inputs import is_write
 from node.coordinator.run.lifecycle.activation import make_ready, open_segment
 from node.coordinator.run.lifecycle.leftovers import record_cut_offs
 from node.coordinator.run.lifecycle.loops import with_outer
@@ -159,6 +160,7 @@ def _start_calls(
 
 
 def _register(t: Transition, x: Execution, step: str, number: int, item: bytes) -> None:
+    x.has_written = t.state.level >= LEVEL_0_24
     entry = Compensation(step, (number,), 0, item=with_outer(item, None))
     add_compensation(t, x, place_key(step, entry.path), entry)
 
@@ -223,5 +225,7 @@ def _start_call(t: Transition, x: Execution, program: Program, history: CallHist
         x.scopes = {}
     x.scopes[body, path] = scope
     call.has_started = True
+    if not x.has_written and t.state.level >= LEVEL_0_24:
+        x.has_written = is_write(program, segment)
     history.running += 1
     open_segment(t, x, program, scope, segment)

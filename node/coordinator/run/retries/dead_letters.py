@@ -40,7 +40,7 @@ from node.coordinator.state.retention_rules import is_retained
 from node.coordinator.state.state import PauseInfo
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import SegmentResult, StepError
-from node.language.v2.steps.code import NONDETERMINISTIC
+from node.language.v2.steps.code import FUNCTION_BUG, NONDETERMINISTIC
 from node.schema.feature_levels import LEVEL_0_24
 
 _RETENTION_EXTENSION_S: Final = 86_400.0
@@ -67,7 +67,8 @@ def create_dead_letter(
     kind = program.exhausted[attempt.segment]
     if attempt.segment == program.function_segment and not program.plan.is_test_run:
         # A function's own errors are never retryable. Any other failure must not start its compensations.
-        kind = dl.PAUSE if error.retryable or error.code == NONDETERMINISTIC else "fail"
+        pauses = error.retryable or error.code == NONDETERMINISTIC or error.type == FUNCTION_BUG
+        kind = dl.PAUSE if pauses else "fail"
     if kind == "fail":
         return False
     dead_letters, limits = t.state.deadletters, t.state.limits.dead_letters
@@ -148,7 +149,9 @@ def _needs_a_person(t: Transition, program: Program, attempt: Attempt, error: St
 
 def _next_number(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> int | tuple[int]:
     dead_letters = t.state.deadletters
-    if len(dead_letters) < t.state.limits.dead_letters.count_max:
+    # One bad deployment can pause more functions than that. The limit on live executions bounds their number.
+    is_turn = attempt.segment == t.state.definitions[x.plan].program.function_segment
+    if len(dead_letters) < t.state.limits.dead_letters.count_max or (is_turn and t.state.level >= LEVEL_0_24):
         return dead_letters.next_number()
     dead_letters.totals.refused += 1
     return (len(dead_letters),)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from node.coordinator.run.calls.turn_inputs import has_written
 from node.coordinator.run.extension_points import RestartRouter
 from node.coordinator.run.lifecycle.activation import accept
 from node.coordinator.run.lifecycle.admission import is_delayed, open_roots
@@ -18,6 +19,7 @@ from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at
+from node.schema.feature_levels import LEVEL_0_24
 
 
 def restart(t: Transition, x: Execution, program: Program, *, may_change_version: bool = True) -> None:
@@ -70,6 +72,7 @@ def _accept_successor(t: Transition, x: Execution, program: Program) -> Executio
     successor.saga.restarted_from, successor.business_key = x.id, x.business_key
     t.state.business_keys.add(successor)
     successor.started_by, successor.by_admin, successor.ancestors = x.started_by, x.by_admin, x.ancestors
+    successor.has_written = t.state.level >= LEVEL_0_24 and has_written(x, program)
     successor.skips_failure_handler = x.skips_failure_handler
     successor.label, successor.draw, successor.paused = x.label, x.draw, x.paused
     successor.signals, successor.signal_ids = x.signals, x.signal_ids and dict(x.signal_ids)

@@ -102,7 +102,7 @@ class CallHistory(Struct, array_like=True):
         if self.session is not None:
             yield self.session
 
-    def turn_input(self, expected: CallEvent | None = None) -> bytes:
+    def turn_input(self, expected: CallEvent | None = None, on_bug: str = "") -> bytes:
         """Return the `resume` value of the next turn. Without a session, it has the whole history for a replay.
 
         `expected` is an event that is not committed yet.
@@ -121,7 +121,9 @@ class CallHistory(Struct, array_like=True):
         events = []
         for each in self.events[first:] if expected is None else (*self.events[first:], expected):
             events.append(b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value)
-        later = (self.python, *retried) if self.python or retried else ()  # 0.23.0 accepts only four facts.
+        later = (
+            (self.python, on_bug, *retried) if on_bug or self.python or retried else ()
+        )  # 0.23.0 takes 4 facts.
         facts = _encode((self.seed, self.started_at, self.received, self.outcome, *later))
         parts = (self.session or _NIL) + facts + array_of(calls) + array_of(events)
         if self.session is None and self.generated:

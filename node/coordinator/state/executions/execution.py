@@ -427,6 +427,9 @@ class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     skips_failure_handler: bool = False  # it is, or descends from, a failure handler or a test run
     start_tags: dict[str, str] | None = None  # its tags before a step first changed them
     calls: CallHistory | None = None  # None until a `code` step is reached
+    has_written: bool = (
+        False  # Its function, or one that it continues, has something to lose; from level 21 on
+    )
 
 
 Scope = Execution | LoopBody

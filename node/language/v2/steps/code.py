@@ -25,7 +25,10 @@ CALL_PORT: Final = "call"
 FUNCTION_PREFIX: Final = "code:"
 """The prefix of the step type that stands for a workflow function of a package. No declared name has a colon."""
 NONDETERMINISTIC: Final = "nondeterministic"
+FUNCTION_BUG: Final = "FunctionBug"
+"""The `type` of the error with which a bug in a function pauses its execution."""
 TURN: Final = "turn"
+SIGNAL, UPDATE, QUERY = "signal", "update", "query"
 _Count = Annotated[int, msgspec.Meta(ge=-1, le=2**31)]
 
 
@@ -61,12 +64,27 @@ async def run_turn(step: Step, inputs: Sequence[Value], state: RunState, service
         raise StepFailed("a workflow function runs only on a node", code="package_missing", retryable=False)
     request = turn_request(step, state.execution_id, state.inputs, state.resumed)
     response = await services.call_package(Step(step.id, step.type, request), ())
+    if "bug" in response:
+        raise StepFailed(
+            str(response["bug"][1]), code=str(response["bug"][0]), retryable=False, type=FUNCTION_BUG
+        )
     return response["result"] if "result" in response else Suspend(TURN, data=response)
 
 
 def function_version(step: Step) -> int:
     """Return the version of the rules by which the function of a `code` step runs."""
     return int((step.raw or {}).get("version") or 1)
+
+
+def function_settings(step: Step) -> dict[str, Any]:
+    """Return the fields of the `ControlPlan` that come from a `code` step."""
+    data, kinds = step.raw or {}, {"signals": SIGNAL, "updates": UPDATE, "queries": QUERY}
+    return {
+        "function_version": function_version(step),
+        "on_bug": data.get("on_bug") or "",
+        "patches": tuple(data.get("patches") or ()),
+        "message_handlers": {name: kind for field, kind in kinds.items() for name in data.get(field) or ()},
+    }
 
 
 def with_exact_calls(steps: tuple[Step, ...], types: Mapping[str, StepType]) -> tuple[Step, ...]:
@@ -90,10 +108,10 @@ def turn_request(
 ) -> dict[str, Value]:
     """Build the request of a turn of a `code` step from the decoded and decrypted `CallHistory.turn_input`."""
     session, (seed, started_at, received, outcome, *later), calls, events, *generated = turn_input
-    python, *retried = later or [""]
+    python, on_bug, *retried = later or ["", ""]
     if type(session) is list:  # The runner has added the function's credentials.
         session = session[0]
-    request = {"execution_id": execution_id, "session": session, "events": events}
+    request = {"execution_id": execution_id, "session": session, "events": events, "on_bug": on_bug}
     if session is None:
         request |= {
             "version": function_version(step),
