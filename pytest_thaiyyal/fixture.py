@@ -25,6 +25,7 @@ from node.language.values import Value
 from node.worker.python_steps.user_steps import from_result, to_plain
 from pytest_thaiyyal.catalog import Catalog, problems_text
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
+from pytest_thaiyyal.requests import payload_problem, refusal_of_code
 from pytest_thaiyyal.steps import TaskRunner
 from pytest_thaiyyal.waits import decision_command, signal_command, waits_of, waits_text
 from thaiyyal import files, workflows
@@ -34,7 +35,6 @@ from thaiyyal.models import ExecutionFailed, parse_execution
 from thaiyyal.workflows.call_sites import step_declaration
 from thaiyyal.workflows.callbacks import seed_suffix
 from thaiyyal.workflows.declarations import declaration_of
-from thaiyyal.workflows.values.arrivals import refusal_of
 from thaiyyal.workflows.values.stored import load_value
 
 __all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
@@ -90,7 +90,7 @@ class Workflows:
             context = context if compiled.bind is None else compiled.bind(context)
         except (RequestInvalid, TooLarge) as error:
             fail(f"the inputs of workflow {workflow_id} are invalid: {problems_text(error)}")
-        if compiled.types is not None and (refusal := _refusal_of_code(workflow_id, None, context)):
+        if compiled.types is not None and (refusal := refusal_of_code(workflow_id, None, context)):
             fail(f"the inputs of workflow {workflow_id} are invalid: {refusal}")
         execution_id, limit_s = f"{next(self._numbers):026x}", compiled.control.max_execution_time_s or 0.0
         options = StartOptions(is_test=True)
@@ -224,12 +224,10 @@ class ExecutionHandle:
         x = self._live()
         types = self._runner.plans[x.plan].definition.types
         declared = payload_type_name(x, name)
-        value = codec.encode(data := _to_value(payload, "payload", types, declared))
+        value = codec.encode(_to_value(payload, "payload", types, declared))
         command = signal_command(self._world.state, x, name, value)
-        if types and (refusal := _refusal_of_code(x.workflow_id, declared, value)):
-            fail(f"signal {name} was not accepted: {refusal}")
-        if types and (schema := types.of_signal(declared)) and (mismatch := types.mismatch(schema, data)):
-            fail(f"signal {name} was not accepted: payload{mismatch.path} {mismatch.text}")
+        if problem := payload_problem(self._runner, x, name, value):
+            fail(problem)
         self._apply(command)
 
     def approve(self, name: str | None = None, /, *, by: str | None = None, **fields: Any) -> None:
@@ -302,13 +300,6 @@ def _result_hint(workflow_id: str) -> Any:
     """Return the return annotation of a workflow function, or `Any` if it has none."""
     declared = workflows.registered().get(workflow_id)
     return Any if declared is None else hints_of(declared.function)["return"]
-
-
-def _refusal_of_code(workflow_id: str, signal: str | None, value: bytes | None) -> str:
-    """Return why a node would refuse the payload of a signal, or else the inputs of a start, or ""."""
-    declared = workflows.registered().get(workflow_id)
-    found = declared and refusal_of(declared, signal, {} if value is None else to_plain(codec.decode(value)))
-    return ": ".join(filter(None, found or ()))
 
 
 def _to_value(value: Any, name: str, types: DeclaredTypes | None = None, signal: str | None = None) -> Value:

@@ -29,6 +29,7 @@ from node.language.runtime.executor import run_segment
 from node.language.spelling import likely_spelling
 from node.language.steps import base
 from node.language.v2.expressions.scope import SampleSecrets
+from node.language.v2.steps.execution_requests import EXECUTION_REQUEST, ExecutionRequest
 from node.language.v2.steps.http_response_bodies import body_value
 from node.language.values import Value
 from node.worker.python_steps.connection_calls import run_call
@@ -36,6 +37,7 @@ from node.worker.python_steps.user_steps import from_result, to_plain, to_step_f
 from pytest_thaiyyal.catalog import MOCKED_CHILD, Catalog, compile_workflow, mocked_child_definition
 from pytest_thaiyyal.functions import FunctionHost, print_log
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
+from pytest_thaiyyal.requests import deliver
 from pytest_thaiyyal.world import World, complete
 from thaiyyal import step_types, workflows
 from thaiyyal.contract.existing_connections import ConnectionCall
@@ -49,7 +51,7 @@ from thaiyyal.workflows.declarations import EXACT_RESULT
 from thaiyyal.workflows.values.stored import load_inputs, stored_result
 
 _ENGINE: Final = ("pytest_thaiyyal.", "thaiyyal.")
-_MOCKABLE: Final = ("http", "sub_workflow")
+_MOCKABLE: Final = ("http", "sub_workflow", EXECUTION_REQUEST)
 _SETTINGS: Final = base.Settings(allow_http=True, allow_localhost=True, allow_private_ips=True)
 
 
@@ -154,6 +156,7 @@ class _TaskRun:
             ask_client=self._connection,
             link=sample_link,
             call_package=self._call_step,
+            send_request=self._send_request,
         )
         result = complete(run_segment(self._plan, self._task, services))
         wait = result.wait
@@ -272,6 +275,20 @@ class _TaskRun:
         return _http_response(
             request, outcome if isinstance(outcome, HttpResponse) else HttpResponse(200, outcome)
         )
+
+    async def _send_request(self, step_id: str, request: ExecutionRequest) -> Value:
+        """Implement `Services.send_request`. A mock receives every request, and returns the result of an update."""
+        mock = self._mock(step_id, "execution")
+        if request.action == "find":
+            return {"execution_id": request.execution} if mock else deliver(self._runner, request)
+        arguments = {"action": request.action, "execution": request.execution, "name": request.name}
+        call = self._record(
+            "execution", step_id, arguments | {"payload": to_plain(codec.decode(request.payload))}
+        )
+        if mock is None:
+            return deliver(self._runner, request)
+        result = self._respond(mock, call, self._context(step_id, [], call.arguments))
+        return {"execution_id": request.execution, "result": self._value("execution", result)}
 
     async def _connection(self, step_id: str, name: str) -> base.NamedClient:
         return base.NamedClient(f"https://{name}.invalid")

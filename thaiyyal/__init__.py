@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     )
     from thaiyyal.workflows.callbacks import Callback
     from thaiyyal.workflows.context import Decision, WorkflowContext
+    from thaiyyal.workflows.other_executions import OtherExecution
 
 __all__ = [
     "ApiError",
@@ -85,6 +86,7 @@ __all__ = [
     "MysqlConnection",
     "NondeterminismError",
     "NotRecorded",
+    "OtherExecution",
     "PostgresConnection",
     "Progress",
     "Secret",
@@ -104,7 +106,7 @@ __all__ = [
     "workflow",
 ]
 _EXPORTED = globals().pop("__all__")  # `__getattr__` provides it.
-_FROM_CONTEXT = ("Callback", "Decision", "WorkflowContext")
+_FROM_CONTEXT = ("Callback", "Decision", "OtherExecution", "WorkflowContext")
 
 
 def __getattr__(name: str) -> Any:

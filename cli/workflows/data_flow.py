@@ -12,6 +12,7 @@ _KINDS: Final = {
     "client": "connection",
     "python": "Python step",
     "sub_workflow": "workflow",
+    "execution": "executions of",
 }
 
 

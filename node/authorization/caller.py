@@ -33,6 +33,8 @@ DRY_RUN: Final = "*"
 """The entry of `Caller.agreed` that indicates a dry run. No policy can have this name."""
 LINK: Final = "link"
 """The authentication method of a caller who uses an approval's signed link instead of a login."""
+EXECUTION: Final = "execution"
+"""The authentication method of a workflow function that sends a request to another execution."""
 RECOVERY: Final = "recovery"
 """The authentication method of a caller who is exempt from policies (node/authorization). The audit log
 shows it too.
@@ -96,7 +98,7 @@ class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
     intervenes: bool = False
     """Whether the call is a manual intervention. Access rules read this as `context.intervention`."""
     parent: str = ""
-    """The workflow whose `sub_workflow` step acts for the caller. Policies read it as `context.parent`."""
+    """The workflow whose step acts for the caller. Policies read it as `context.parent`."""
     epoch: int = NO_EPOCH
     """The epoch of the tenant in the directory of partitions that routed the call, or one of the constants above."""
     deploys: bool = False

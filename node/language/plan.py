@@ -44,6 +44,7 @@ from node.language.v2.key_scopes import key_owner_of, key_scopes_of
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.approval_decisions import approver_requirements_of
 from node.language.v2.steps.code import function_settings, is_code_step
+from node.language.v2.steps.execution_requests import is_request_step
 from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 from node.language.values import Value
@@ -317,6 +318,8 @@ def _finalize_segments(
         last = definition.type_of(steps[segment.steps[-1]].step)
         if last is not None and last.parameters is not None:
             found[segment.index] = replace(segment, repeatable=last.parameters.repeatable)
+        elif is_request_step(steps[segment.steps[-1]].step, definition.language_version):
+            found[segment.index] = replace(segment, repeatable=True)
         if definition.packages:
             pins = (definition.package_of(steps[index].step) for index in segment.steps)
             found[segment.index] = replace(found[segment.index], package=next(filter(None, pins), ""))

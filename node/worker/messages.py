@@ -29,7 +29,7 @@ Stream = Literal["log", "stdout", "stderr", "emit", "start"]
 """The source of a log line: `ctx.log`, a standard stream, or one of those in thaiyyal/contract/emitted_values.py."""
 
 BrokerRequestKind = Literal[
-    "may_use", "connect", "secret", "token", "certificate", "client", "fared", "rows", "call"
+    "may_use", "connect", "secret", "token", "certificate", "client", "fared", "rows", "call", "execution"
 ]
 """The kinds of request that a step can send to its node's `AccessBroker`."""
 
@@ -362,6 +362,7 @@ class SegmentKind(Struct, frozen=True, array_like=True):
     needs_modules: bool = False  # Its plan has steps from `--load`.
     is_turn: bool = False  # It runs a workflow function.
     existing_connection: tuple[str, ...] = ()  # (step, name, type), if a Python step makes calls on one
+    sends_request: bool = False  # Its last step is an `execution_request`.
 
 
 class FromPlan(Struct, frozen=True, array_like=True, tag=8):

@@ -481,7 +481,13 @@ class WorkerPool:
                 return
             dispatch.profile = plan.segments[task.segment]
             kind = dispatch.profile.kind
-            if kind.python_steps or kind.http_step or kind.analytics_steps or kind.secrets:
+            if (
+                kind.python_steps
+                or kind.http_step
+                or kind.analytics_steps
+                or kind.secrets
+                or kind.sends_request
+            ):
                 dispatch.access_session = AccessSession(dispatch.frame, dispatch.key, kind)
                 dispatch.access_session.on_wait = (
                     None if self._pending_secrets is None else self._pending_secrets.wait_has_changed

@@ -98,6 +98,7 @@ from node.worker.runtime.attempts import (
     capture_output,
 )
 from node.worker.runtime.background_loop import BackgroundLoop, StepThreads
+from node.worker.runtime.execution_requests import send_execution_request
 from node.worker.runtime.fork_server import can_fork, open_descriptors, serve_forks
 from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, SegmentExecutor
@@ -265,6 +266,7 @@ class RunnerRuntime:
             if access is NO_ACCESS and (
                 (kind := loaded.kinds[task.segment]).python_steps
                 or kind.http_client
+                or kind.sends_request
                 or may_read_credentials(task)
             ):
                 access = TaskAccess(None, None)  # It records the task's secrets and credentials.
@@ -595,6 +597,7 @@ def main() -> None:
         ask_client=fetch_http_connection,
         call_package=None if package is None else package.run_turn,
         ask_tables=run_analytics_query,
+        send_request=send_execution_request,
         digests_inputs=True,
         is_write_cancelled=_is_write_cancelled,
     )

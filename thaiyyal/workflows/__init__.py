@@ -15,6 +15,7 @@ Running:
     context.py            `ctx`, through which a function makes calls
     callbacks.py          signed links that answer one wait
     computed_policies.py  checks the policy values that a function computes
+    other_executions.py   signals, updates and cancels other executions
     errors.py             the exceptions that a function sees
     turns.py              the messages between a node and a function, and the suspended functions of a process
     replays.py            starts a function, and selects the rules of asyncio for its history

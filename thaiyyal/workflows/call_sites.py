@@ -38,11 +38,12 @@ _STEP_TYPES: Final = {
 }
 COMPENSATION: Final = "compensation"
 """The `method` of a site that only the engine calls."""
-_METHODS: Final = frozenset({"call", "undo", "start", "callback", *_STEP_TYPES})
+_METHODS: Final = frozenset({"call", "undo", "start", "callback", "execution", *_STEP_TYPES})
 _NAMED_BY: Final = {"signal": "name", "child": "workflow_id", "start": "workflow_id"}
 _NOT_CALLABLE: Final = {
     **{kind: f"use ctx.{method}()" for method, kind in _STEP_TYPES.items()},
     **dict.fromkeys(("for_each", "while_loop", "race", "code", "task"), "write it in Python"),
+    "execution_request": "use ctx.execution()",
     **dict.fromkeys(("retry", "timeout", "try_catch"), "use ctx.with_policy() or Python"),
 }
 
@@ -247,7 +248,11 @@ class CallSites:
             variant = (repr(_hint(source, node, 0)),)
             yield CallSite(method, "wait_signal", "wait_signal", data, policy, {}, None, variant=variant)
             link = {"values": {"url": f'{{{{ link("{callbacks.PREFIX}" + item.id) }}}}'}}
-            yield CallSite("callback_url", "set", "set", link, policy, {}, None)
+            yield CallSite(callbacks.LINK_STEP, "set", "set", link, policy, {}, None)
+        elif method == "execution":
+            named = {"workflow": workflow} if (workflow := _workflow_of_address(source, first)) else {}
+            data = {"request": "{{ item }}", **named}
+            yield CallSite(method, "execution_request", "execution_request", data, policy, named, None)
         elif method in ("child", "start"):
             child = declaration_of(source.resolve(first)) if first else None
             name = child.name if child else _name(source, first)
@@ -394,6 +399,12 @@ def _argument(source: FunctionSource, node: ast.expr) -> Any:
 def _name(source: FunctionSource, node: ast.expr | None) -> Any:
     value = UNKNOWN if node is None else source.constant(node)
     return value if type(value) is str and "{{" not in value else UNKNOWN
+
+
+def _workflow_of_address(source: FunctionSource, node: ast.expr | None) -> str:
+    """Return the workflow of a `WORKFLOW/KEY` if that part is constant, as in `f"order/{id}"`, and otherwise ""."""
+    start = _name(source, node.values[0] if isinstance(node, ast.JoinedStr) and node.values else node)
+    return start.partition("/")[0] if start is not UNKNOWN and "/" in start else ""
 
 
 def _hint(source: FunctionSource, node: ast.Call, position: int) -> Any:

@@ -14,6 +14,8 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Final
 
 PREFIX: Final = "callback:"
+LINK_STEP: Final = "callback_url"
+"""The ID of the step that creates the link."""
 _SIGNAL: Final = re.compile(rf"{PREFIX}([0-9]{{1,9}})-[0-9a-f]{{12}}")
 
 

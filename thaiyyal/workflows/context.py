@@ -18,12 +18,13 @@ from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_comparison import ExactArguments
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
-from thaiyyal.workflows.callbacks import Callback, open_callback
+from thaiyyal.workflows.callbacks import LINK_STEP, Callback, open_callback
 from thaiyyal.workflows.computed_policies import computed_text
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.durations import sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.guards import unguarded
+from thaiyyal.workflows.other_executions import OtherExecution
 from thaiyyal.workflows.tasks.gathered_calls import watch_gathered_call
 from thaiyyal.workflows.undo_policies import prepare_compensation
 from thaiyyal.workflows.values.stored import (
@@ -179,7 +180,7 @@ class WorkflowContext:
     def callback(self, type: Any = None) -> _Call[Callback[Any]]:
         """Create a signed link that accepts one request. Send its `url`, and await it for the payload as `type`."""
         run, (wait, _, location) = self._run, self._prepare("callback", "wait_signal", {})
-        link = self._prepare("callback_url", "set", {})[0]
+        link = self._prepare(LINK_STEP, "set", {})[0]
         return open_callback(
             run.seed,
             lambda: run.calls,
@@ -240,6 +241,13 @@ class WorkflowContext:
         if function is None and self._run.version > 1:
             refuse_changing_records(kwargs, "", workflow)
         return call, function
+
+    def execution(self, address: str, /) -> OtherExecution:
+        """Return a handle that signals, updates or cancels another execution, given its ID or `WORKFLOW/KEY`."""
+        if not isinstance(address, str) or not address:
+            raise TypeError("ctx.execution() takes an execution ID, or a string such as 'order/4711'")
+        site, _, _ = self._prepare("execution", "execution_request", {"workflow": address.partition("/")[0]})
+        return OtherExecution(self._run, site, address)
 
     def restart(self, /, **inputs: Any) -> NoReturn:
         """End this execution, and start a new one with an empty history. Inputs that are not given stay the same.

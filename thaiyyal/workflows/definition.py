@@ -24,6 +24,8 @@ FUNCTION_VERSION: Final = 2
 """The version of the rules by which a function runs. A definition that 0.23.0 stored has none, which means 1."""
 _FUNCTION_POLICY: Final = {"timeout_s": 120, "retry": {"max_attempts": 5}}
 """The policy of a turn. It applies to faults such as a host that does not start, and never to the function's errors."""
+_REQUEST_RETRY: Final = {"max_attempts": 100, "initial_interval_s": 0.5, "max_interval_s": 30}
+"""The default retry policy of a request to another execution. It outlasts failovers, and a refusal is never retried."""
 _INPUT_TYPES: Final = {name: name for name in ("string", "number", "boolean", "array", "object")} | {
     "integer": "number"
 }
@@ -62,6 +64,8 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
         names = [each for each in (site.id, site.target, site.constants.get("name")) if isinstance(each, str)]
         unused.difference_update(names)
         policy = {**site.policy, "undo": site.compensation.id} if site.compensation else site.policy
+        if site.method == "execution" and "retry" not in site.computed:
+            policy = {"retry": _REQUEST_RETRY, **policy}
         policy = {**policy, "computed": list(site.computed)} if site.computed else policy
         node |= {"policy": policy} if policy else {}
         node |= next(({"class": classes[each]} for each in names if each in classes), {})

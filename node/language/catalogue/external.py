@@ -309,6 +309,18 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
         },
         outside="Nothing directly. The steps that the function calls have their own effects.",
     ),
+    "execution_request": StepTypeDoc(
+        "Signals, updates or cancels another execution. `ctx.execution()` in a workflow function creates this step.",
+        "ctx.execution, external workflow handle",
+        StepExample(
+            {"request": "{{ item }}"}, has={"execution_id": "e-7"}, when="The function signals `e-7`."
+        ),
+        {
+            "request": FieldDoc("The function's request."),
+            "workflow": FieldDoc("The only workflow whose executions the step can reach."),
+        },
+        outside="It changes another execution of the tenant.",
+    ),
     "race": StepTypeDoc(
         "Continues with the first input that arrives, and cancels the steps that lead only to the other inputs.",
         "first, any, select, whichever, either, event gateway, cancel",

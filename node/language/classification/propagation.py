@@ -52,7 +52,7 @@ class ClassifiedDataExit:
     """
 
     step: str
-    kind: Literal["http", "client", "python", "sub_workflow", "cache"]
+    kind: Literal["http", "client", "python", "sub_workflow", "execution", "cache"]
     to: str
     classes: DataClassNames
 
@@ -303,6 +303,8 @@ class ClassPropagator:
                     _literal_or_computed(str(data["workflow_id"]).partition("@")[0]),
                     classes,
                 )
+            case "execution_request":
+                return ClassifiedDataExit(step.id, "execution", data.get("workflow") or COMPUTED, classes)
             case "cache" if language_version > 1 and data["cache_op"] not in ("get", "delete"):
                 return ClassifiedDataExit(step.id, "cache", "", _sorted(self._seen[step.index]))
         return None

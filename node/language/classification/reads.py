@@ -76,6 +76,7 @@ _DATA_ONLY_TYPES_V2: Final = _DATA_ONLY_TYPES | {
     "set",
     "fail",
     "analytics",
+    "execution_request",
     "respond",
     RESTART,
 }

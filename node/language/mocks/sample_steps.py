@@ -72,6 +72,7 @@ def without_effects(services: Services, sample: Mapping[str, Value]) -> Services
         now=services.now if now is None else lambda: now,
         http=None,
         ask_tables=None,
+        send_request=None,
         secrets=None,
         link=sample_link,
     )

@@ -319,6 +319,8 @@ class Services:
 
     The result has the format of `POST /v1/analytics/sql`. Raises `StepFailed`.
     """
+    send_request: Callable[[str, Any], Awaitable[Value]] | None = None
+    """Sends a request to another execution, given (step id, `ExecutionRequest`). Raises `StepFailed`."""
     redactor: ConditionRedactor | None = field(default=None, repr=False)
     """Redacts the data that breakpoint conditions see. None means that they see everything."""
     digests_inputs: bool = False

@@ -34,6 +34,7 @@ from node.language.v2.steps import (
     tags,
 )
 from node.language.v2.steps.approval_decisions import needed_max
+from node.language.v2.steps.execution_requests import EXECUTION_REQUEST, run_execution_request
 from node.language.v2.steps.expression_steps import array_of, scope_of
 from node.language.v2.steps.shared_errors import without_go_names
 from node.language.v2.steps.v1_variants import VARIANTS
@@ -251,6 +252,7 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
                 F("wait", "boolean", fixed=True),
             )
         ),
+        "execution_request": StepShape((F("request", "object", True), F("workflow", "text", fixed=True))),
         "race": StepShape(),
         "set_tags": StepShape((F("tags", "object", True),)),
         "restart": StepShape((F("inputs", "object"),)),
@@ -370,7 +372,15 @@ OWN_ITEM_TYPES: Final = PER_ELEMENT_TYPES | {"while_loop"}
 """Step types whose `input` and `item` are not always the result of the previous step."""
 
 OVERRIDABLE_TYPES: Final = frozenset(
-    {analytics.ANALYTICS, respond.RESPOND, lifecycle.RACE, lifecycle.RESTART, tags.SET_TAGS, code.CODE}
+    {
+        analytics.ANALYTICS,
+        respond.RESPOND,
+        lifecycle.RACE,
+        lifecycle.RESTART,
+        tags.SET_TAGS,
+        code.CODE,
+        EXECUTION_REQUEST,
+    }
 )
 """Built-in types that a custom type of the same name overrides, because the custom type may be older."""
 
@@ -494,6 +504,7 @@ _NATIVE_TYPES: Final = (
     StepType("set_tags", (), "wait", tags.run_set_tags, wait=tags.wait_set_tags),
     StepType("http", (), "read", http.run_http),
     StepType("analytics", (), "read", analytics.run_analytics),
+    StepType(EXECUTION_REQUEST, (), "write", run_execution_request),
     StepType("respond", (), "pure", respond.run_respond),
     StepType("cache", (), "wait", control.run_cache, wait=control.wait_cache),
     StepType("rate_limiter", (), "wait", control.run_rate_limiter, wait=control.wait_rate_limiter),

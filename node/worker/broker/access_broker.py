@@ -339,6 +339,8 @@ class AccessBroker:
             return await self.fetch(session, step, what, resource)  # The provider checks the policies.
         if (what == "rows" and step in kind.analytics_steps) or (what == "call" and kind.existing_connection):
             return await self.fetch(session, step, what, resource)  # The provider checks the policies.
+        if what == "execution" and kind.sends_request:
+            return await self.fetch(session, step, what, resource)  # The leader checks the access rules.
         is_of_client = what == "secret" and step == kind.http_step and resource in kind.secrets
         if what not in _ACTION_FOR or (step not in kind.python_steps and not is_of_client):
             raise StepRefused(f"step {step[:100]!r} is not part of this task")

@@ -7,6 +7,7 @@ import logging
 from typing import Final
 
 from node.errors import Overloaded, ThaiyyalError
+from node.language.v2.steps.execution_requests import payload_bytes_max
 from node.supervision.framing import encode_frame
 from node.worker.broker.access_broker import AccessBroker, AccessSession, is_retryable_broker_error
 from node.worker.messages import FromBrokerRequest, ToResponse
@@ -42,7 +43,9 @@ def handle_runner_request(
         refused = ToResponse(request.number, text, "request_invalid")
     elif request.what == "call" and len(request.thing) > 2 * request_bytes_max:
         refused = ToResponse(request.number, "the call on the connection is too large", "request_invalid")
-    elif request.what not in ("rows", "call") and len(request.thing) > thing_chars_max:
+    elif request.what == "execution" and len(request.thing) > 2 * payload_bytes_max:
+        refused = ToResponse(request.number, "the request is too large", "request_invalid")
+    elif request.what not in ("rows", "call", "execution") and len(request.thing) > thing_chars_max:
         text = f"the name has {len(request.thing)} characters (limit: thing_chars_max={thing_chars_max})"
         refused = ToResponse(request.number, text, "request_invalid")
     elif session.pending_count >= asks_max:

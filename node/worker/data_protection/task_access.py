@@ -162,6 +162,15 @@ class TaskAccess:
             deferred = self.history.values() if self.history else ()
             self._credentials, self._level = Credentials(chain(values, deferred)), task.level
 
+    def with_marked_credentials(self, value: bytes) -> bytes:
+        """Mark the task's credentials in a value that goes to another execution."""
+        return self._credentials.marked(value) if self._credentials else value
+
+    def find_credentials_in_response(self, value: bytes) -> None:
+        """Record the credentials in a value from another execution, which becomes the task's only result."""
+        assert self is not NO_ACCESS, "a task whose steps can ask has its own"
+        self._credentials = Credentials([value]) or self._credentials
+
     def protect_result(
         self,
         result: SegmentResult,

@@ -59,6 +59,10 @@ class TaskTransform:
         """Return which values have a data class that is not in `classes`."""
         raise DecryptionFailed(_UNSUPPORTED)
 
+    def data_classes(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return the data classes of the task's loop item, and those of its last step's result."""
+        raise DecryptionFailed(_UNSUPPORTED)
+
     def record_connection(self, step: str, host: str) -> None:
         """Record that a step has connected to `host`. An empty `step` means any step."""
 

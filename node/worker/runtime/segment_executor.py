@@ -29,6 +29,7 @@ from node.language.v2.expressions.templates import StepData
 from node.language.v2.link_targets import LinkedApprovals
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.code import is_code_step
+from node.language.v2.steps.execution_requests import is_request_step
 from node.language.v2.steps.http import client_secrets
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.values.deferred_history import is_too_large_to_load
@@ -159,6 +160,7 @@ class SegmentExecutor:
                     ),
                     needs_modules=needs_modules,
                     is_turn=is_code_step(last.step, plan.language_version) and segment.body is not None,
+                    sends_request=is_request_step(last.step, plan.language_version),
                 )
             )
         has_links = any(kind.has_links for kind in kinds)

@@ -71,6 +71,7 @@ class CodeDriver(SagaDriver):
     def __init__(self, *, replays=False):
         super().__init__()
         self.turns, self.replays, self.logs = TurnHandler(), replays, []
+        self.requests = []  # of `ctx.execution`
         described = {name: part for name, part in describe_all().items() if name in ("steps", "workflows")}
         package = msgspec.convert(described | {"name": "shop", "version": "1"}, PackageDescription)
         self.packages = {package.pin: package}
@@ -132,10 +133,18 @@ class CodeDriver(SagaDriver):
                 raise StepFailed(failed.message, code=failed.code, retryable=failed.retryable) from None
 
         try:
-            run_segment(plan, task, Services(call_package=call_package, link=sample_link)).send(None)
+            run_segment(
+                plan,
+                task,
+                Services(call_package=call_package, link=sample_link, send_request=self._send_request),
+            ).send(None)
         except StopIteration as done:
             return done.value
         raise AssertionError("no step of this driver awaits anything")
+
+    async def _send_request(self, step_id, request):
+        self.requests.append(request)
+        return {"execution_id": "found"}
 
     def _call(self, name, data, task, exact):
         if name.startswith("code:"):

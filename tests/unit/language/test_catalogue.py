@@ -35,8 +35,10 @@ def test_documented_arguments_match_each_function() -> None:
 
 
 TYPES = {kind["name"]: kind for kind in describe_builtin_types()}
-# A `code` step needs its package, so tests/features/code runs it.
-AT_LEVELS = [(name, level) for name, kind in TYPES.items() for level in kind["levels"] if name != "code"]
+OF_FUNCTIONS = ("code", "execution_request")  # These need a package, so tests/features/code runs them.
+AT_LEVELS = [
+    (name, level) for name, kind in TYPES.items() for level in kind["levels"] if name not in OF_FUNCTIONS
+]
 DOUBLES = {"id": "body", "type": "expression", "data": {"expression": "input * 2"}}
 SIGNALS = {
     "approval": ("approval:it", {"approved": True, "limit": 100}),
@@ -151,7 +153,7 @@ def test_a_new_step_is_accepted_before_a_write_unless_it_needs_a_target_or_other
         ]
         if not check_payload(json.dumps({"language": 2, "nodes": nodes, "edges": edges})).valid:
             refused.add(kind["name"])
-    assert refused == {"task", "sub_workflow", "code", "race", "restart"}
+    assert refused == {"task", "sub_workflow", *OF_FUNCTIONS, "race", "restart"}
 
 
 def test_exactly_the_existing_fields_are_documented() -> None:

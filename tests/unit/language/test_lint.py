@@ -134,6 +134,7 @@ GUARDS_AND_LOOPS = {
     "for_each",
     "while_loop",
     "code",
+    "execution_request",
 }  # level 2 refuses them alone
 
 

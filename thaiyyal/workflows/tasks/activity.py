@@ -19,7 +19,7 @@ from thaiyyal.workflows.tasks.lines import task_lines
 SIGNAL_TYPE: Final = "wait_signal"
 cut_offs_max: Final = 20
 """The number of different source lines at which unfinished tasks are reported when a function ends."""
-_FINISHED: Final = ("call", "child", "start")
+_FINISHED: Final = ("call", "child", "start", "execution")
 _WAITS_FOR_OTHERS: Final = ("wait", "_wait", "wait_for", "TaskGroup._aexit", "Queue.get", "Queue.join")
 
 

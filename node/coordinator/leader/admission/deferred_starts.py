@@ -158,6 +158,18 @@ class DeferredStarts:
         advice = f'To allow it as a sub-workflow, add `unless {{ context.parent == "{parent}" }}` to the rule'
         return f"{_explain(subject, workflow_id, verdict)}. {advice}"
 
+    def why_no_request(self, x: Execution, workflow_id: str) -> str:
+        """Return why the execution may not signal, update or cancel those of this workflow, or "" if it may."""
+        if not self._has_rules(x.tenant):
+            return ""
+        subject, parent = initiator_of(self._state(), x), workflow_of(x.workflow_id).name
+        if self._denial(x.tenant, subject, workflow_of(workflow_id), parent, Permission.OPERATE) is None:
+            return ""
+        return (
+            f"an access rule forbids {subject} to operate the executions of workflow {workflow_id}, or requires an "
+            f'approval. To allow it from this workflow, add `unless {{ context.parent == "{parent}" }}` to the rule'
+        )
+
     def _has_rules(self, tenant: str) -> bool:
         return bool(self._state().rights.texts_for(tenant))
 

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.authorization.caller import resolve_actor
+from node.authorization.caller import EXECUTION, current_caller, resolve_actor
 from node.coordinator.engine import ExecutionView, SignalView
 from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.admission.type_checks import TypeChecks
@@ -254,6 +254,9 @@ class SignalHandler:
             each is not None and each.type == APPROVAL for each in (*waiting_steps, *later)
         ):
             return _ValidatedSignal(payload, None, segments)
+        if (caller := current_caller()) is not None and caller.method == EXECUTION:
+            text = f"signal {name} decides an approval, which a workflow cannot do"
+            raise RequestInvalid(text, code="not_an_approver", status=403)
         if now:
             places = list(zip(now, waiting_steps, strict=True))
             return await self._validate_for_waiting(x, name, payload, places, is_placed=at is not None)

@@ -40,7 +40,7 @@ from node.coordinator.leader.security.authorization_context import (
     raise_denied,
 )
 from node.coordinator.leader.security.login_cache import LoginCache
-from node.coordinator.leader.versions.child_workflows import child_workflows_of
+from node.coordinator.leader.versions.child_workflows import child_workflows_of, request_targets_of
 from node.coordinator.run.approvals.decisions import LOGIN_KINDS, names_of
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.auth.rbac import ALL, GrantKey, RbacTables, TemporaryGrant
@@ -346,22 +346,25 @@ class Authorizer:
             raise_denied(caller, Permission.OPERATE, thing, verdict)
 
     def check_sub_workflows(self, caller: Caller, workflow_id: str, compiled: CompiledDefinition) -> None:
-        """Check that a workflow's author may start its sub-workflows. Raises like `check`, for the parent workflow."""
+        """Check that a workflow's author may start its sub-workflows, and operate the workflows that it sends to.
+
+        Raises like `check`, for the parent workflow.
+        """
         own = workflow_of(workflow_id)
         context = self.context_for(replace(caller, parent=own.name))
-        for child in child_workflows_of(compiled):
-            found = [
-                each for each in context.workflows(Permission.START) if each == ANY or child.may_be(each.name)
-            ]
+        reached = [(each, Permission.START, "starts") for each in child_workflows_of(compiled)]
+        reached += [(each, Permission.OPERATE, "sends requests to") for each in request_targets_of(compiled)]
+        for child, permission, verb in reached:
+            found = [each for each in context.workflows(permission) if each == ANY or child.may_be(each.name)]
             for thing in found if child.name is None else [PolicyResource("Workflow", child.name)]:
-                verdict = context.verdict(Permission.START, thing)
+                verdict = context.verdict(permission, thing)
                 if verdict.answer == "yes":
                     continue
                 try:
-                    raise_denied(caller, Permission.START, ANY if child.name is None else thing, verdict)
+                    raise_denied(caller, permission, ANY if child.name is None else thing, verdict)
                 except Forbidden as error:
                     what = child.name or "a workflow whose name is computed"
-                    error.message = f"step {child.step} starts {what}: {error.message}"
+                    error.message = f"step {child.step} {verb} {what}: {error.message}"
                     if isinstance(error, AgreementNeeded):
                         error.thing = str(own)
                     raise

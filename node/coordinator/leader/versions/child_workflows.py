@@ -8,6 +8,7 @@ import msgspec
 
 from node.coordinator.definition_cache import CompiledDefinition
 from node.language.v2.child_workflows import static_workflow_id
+from node.language.v2.steps.execution_requests import EXECUTION_REQUEST
 
 _SUB_WORKFLOW: Final = "sub_workflow"
 
@@ -37,8 +38,17 @@ def child_workflows_of(compiled: CompiledDefinition) -> list[ChildWorkflow]:
     """Return the target of each `sub_workflow` step. A step whose target cannot be determined may start any
     workflow.
     """
+    return _targets(compiled, _SUB_WORKFLOW, "workflow_id")
+
+
+def request_targets_of(compiled: CompiledDefinition) -> list[ChildWorkflow]:
+    """Return the workflow that each `execution_request` step of a function can reach."""
+    return [] if compiled.control.code_step is None else _targets(compiled, EXECUTION_REQUEST, "workflow")
+
+
+def _targets(compiled: CompiledDefinition, step_type: str, field: str) -> list[ChildWorkflow]:
     plan = compiled.control
-    if _SUB_WORKFLOW not in plan.step_types:
+    if step_type not in plan.step_types:
         return []
     try:
         data = {
@@ -46,8 +56,8 @@ def child_workflows_of(compiled: CompiledDefinition) -> list[ChildWorkflow]:
         }
     except msgspec.MsgspecError:
         data = {}
-    steps = (id for id, type in zip(plan.step_ids, plan.step_types, strict=True) if type == _SUB_WORKFLOW)
-    return [_child(id, data.get(id, {}).get("workflow_id")) for id in steps]
+    steps = (id for id, type in zip(plan.step_ids, plan.step_types, strict=True) if type == step_type)
+    return [_child(id, data.get(id, {}).get(field)) for id in steps]
 
 
 def _child(step: str, name: object) -> ChildWorkflow:

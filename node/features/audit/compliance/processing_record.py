@@ -47,6 +47,7 @@ _DESTINATION_PREFIXES: Final = {
     "client": "HTTP client ",
     "python": "Python step ",
     "sub_workflow": "workflow ",
+    "execution": "executions of workflow ",
 }
 
 _Key = tuple[str, str]

@@ -266,6 +266,10 @@ class TaskClassifier(TaskTransform):
         """Decrypt a value that the previous attempt saved."""
         return self._decrypt(value)[0]
 
+    def data_classes(self) -> tuple[DataClasses, DataClasses]:
+        """Return the data classes of the task's loop item, and those of its last step's result."""
+        return self._item.classes, self._results[next(reversed(self._seen))].classes
+
     def record_connection(self, step: str, host: str) -> None:
         """Record `host` as a recipient if the step reads classified data. An empty `step` means any step."""
         if (step in self._senders if step else self._senders) and len(self._hosts) < _HOSTS_MAX:

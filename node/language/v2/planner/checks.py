@@ -10,6 +10,7 @@ from node.language.v2.ports import named_ports
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.code import CALL_PORT, is_code_step
+from node.language.v2.steps.execution_requests import is_request_step
 from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 
@@ -63,6 +64,10 @@ def check_calls(graph: StepGraph) -> None:
     code = next((step for step in graph.steps.values() if is_code_step(step)), None)
     if code is None:
         for step in graph.steps.values():
+            if is_request_step(step):
+                graph.problem(
+                    graph.path_of(step.id), "only a workflow function can have this step; use ctx.execution()"
+                )
             if step.policy is not None and step.policy.computed:
                 graph.problem(
                     f"{graph.path_of(step.id)}.policy.computed",

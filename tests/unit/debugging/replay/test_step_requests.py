@@ -26,6 +26,7 @@ STEP_DATA = {
     "set_tags": {"tags": {"stage": "paid"}},
 }
 NO_REQUEST = {"for_each", "while_loop", "race"}
+OF_FUNCTIONS = {"execution_request"}  # tests/features/code replays it.
 
 
 @pytest.mark.parametrize(
@@ -34,7 +35,7 @@ NO_REQUEST = {"for_each", "while_loop", "race"}
         (level, name)
         for level, table in ((1, V1_STEP_TYPES), (2, V2_STEP_TYPES))
         for name, step_type in table.items()
-        if (step_type.effect != "pure" or step_type.wait) and name not in NO_REQUEST
+        if (step_type.effect != "pure" or step_type.wait) and name not in NO_REQUEST | OF_FUNCTIONS
     ],
 )
 def test_every_built_in_type_with_an_effect_has_a_question_whatever_its_id(level, kind):

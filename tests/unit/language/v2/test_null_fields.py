@@ -121,7 +121,7 @@ OPTIONAL = [
     (kind, field)
     for kind, shape in SHAPES.items()
     for field in shape.fields
-    if not field.required and kind != "code"
+    if not field.required and kind not in ("code", "execution_request")
 ]
 
 

@@ -25,6 +25,7 @@ from node.features.debugging.recordings.forks.graph import StepInRound, format_s
 from node.features.debugging.recordings.forks.source_progress import signals_of
 from node.features.debugging.recordings.forks.started_steps import started_events
 from node.features.debugging.recordings.timeline import Timeline
+from thaiyyal.workflows.callbacks import LINK_STEP
 
 _CHILD: Final = "sub_workflow"
 _SOONEST_S: Final = 1e-3
@@ -119,7 +120,8 @@ class FunctionFork:
             and not why_not_rewound(source, self._program)
         ):  # Otherwise the failure of a concurrent call would end the function of the fork too.
             point, cancelled_after = failed_at, NEVER if cancelled_after > failed_at else cancelled_after
-        if self._is_undo(call) or cancelled_after != NEVER:  # It would lose its race again.
+        is_link = self._type(call) == "set" and step.startswith(LINK_STEP)  # A new URL needs a new wait.
+        if is_link or self._is_undo(call) or cancelled_after != NEVER:  # It would lose its race again.
             self._rewind(source, call.after)
         else:
             self._rewind(source, point, repeats=number)

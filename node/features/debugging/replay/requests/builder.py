@@ -15,6 +15,7 @@ from node.language.plan import Plan, StepPlan
 from node.language.policies.node_labels import python_name
 from node.language.steps.base import RunState, Services, Step
 from node.language.v2.steps.analytics import ANALYTICS, run_analytics
+from node.language.v2.steps.execution_requests import is_request_step
 from node.language.values import Value, from_json
 
 
@@ -87,6 +88,8 @@ def _built_in_request(
     ready = Step(step.id, step.type, found.data, step.raw, step.policy, step.index)
     if step.type == ANALYTICS:
         return ExternalStepRequest(ANALYTICS, "answer", _analytics_request(ready))
+    if is_request_step(step):
+        return ExternalStepRequest(step.type, "answer", dict(found.data["request"]))
     assert step_type.wait is not None, f"{step.type} asks nothing"
     return WAITS[step.type](found.data, step_type.wait(ready, inputs, state, services))
 

@@ -1,0 +1,1 @@
+"""Sends the signals, updates and cancellations of workflow functions to other executions."""
