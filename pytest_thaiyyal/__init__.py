@@ -1,5 +1,6 @@
 """The pytest plugin, whose `workflows` fixture runs workflows in the test's process. Start with fixture.py.
 
+    handlers.py   queries and updates
     fixture.py    the public API: `Workflows` and `ExecutionHandle`
     world.py      virtual time, timers and task reports around the coordinator's state machine
     catalog.py    finds and compiles workflows
@@ -22,9 +23,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from pytest_thaiyyal.fixture import Call, ExecutionHandle, HttpResponse, Workflows
+    from pytest_thaiyyal.fixture import Call, ExecutionHandle, HttpResponse, UpdateHandle, Workflows
 
-__all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
+__all__ = ["Call", "ExecutionHandle", "HttpResponse", "UpdateHandle", "Workflows"]
 
 
 @contextmanager

@@ -24,10 +24,11 @@ from node.language.exact_results import exact_result_of, with_exact_result
 from node.language.values import Value
 from node.worker.python_steps.user_steps import from_result, to_plain
 from pytest_thaiyyal.catalog import Catalog, problems_text
+from pytest_thaiyyal.handlers import await_reply, find_update, post_update, run_query
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.requests import payload_problem, refusal_of_code
 from pytest_thaiyyal.steps import TaskRunner
-from pytest_thaiyyal.waits import decision_command, signal_command, waits_of, waits_text
+from pytest_thaiyyal.waits import decision_command, is_paused_by_bug, signal_command, waits_of, waits_text
 from thaiyyal import files, workflows
 from thaiyyal._transport.values import for_receiver
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of
@@ -161,6 +162,7 @@ class ExecutionHandle:
 
     def __init__(self, runner: TaskRunner, execution_id: str) -> None:
         self._runner, self._world, self._id = runner, runner.world, execution_id
+        self._first_id = execution_id
 
     def __repr__(self) -> str:
         return f"<{self._execution.workflow_id}: {', '.join([self.status, *self.waits_for[:3]])}>"
@@ -171,8 +173,19 @@ class ExecutionHandle:
 
     @property
     def status(self) -> str:
-        """`running`, or the final status, such as `completed`, `failed` or `cancelled`."""
-        return self._execution.status or "running"
+        """`running`, `paused`, or the final status, such as `completed`, `failed` or `cancelled`."""
+        return self._execution.status or (
+            "paused" if is_paused_by_bug(self._world.state, self._execution) else "running"
+        )
+
+    @property
+    def emitted(self) -> list[Any]:
+        """The values of `ctx.emit` so far, including those of failed attempts and from before a restart."""
+        ids, x = {self._first_id}, self._world.executions[self._first_id]
+        while x.saga is not None and x.saga.restarted_as:
+            x = self._world.executions[x.saga.restarted_as]
+            ids.add(x.id)
+        return [value for id, value in self._runner.functions.emitted if id in ids]
 
     @property
     def waits_for(self) -> list[str]:
@@ -230,6 +243,33 @@ class ExecutionHandle:
             fail(problem)
         self._apply(command)
 
+    def query(self, name: str, payload: Any = None) -> Any:
+        """Return the result of a query. Raises `Rejected` or `StepFailed` if its handler raises an exception."""
+        __tracebackhide__ = True
+        return run_query(self._runner, self._execution, name, self._encoded(name, payload))
+
+    def update(self, name: str, payload: Any = None, *, key: str = "") -> Any:
+        """Send an update, advance the virtual time until it has its reply, and return its result.
+
+        Raises `Rejected` or `StepFailed` if its handler raises an exception. `key` is the idempotency key.
+        """
+        __tracebackhide__ = True
+        return self.start_update(name, payload, key=key).result()
+
+    def start_update(self, name: str, payload: Any = None, *, key: str = "") -> UpdateHandle:
+        """Send an update, and run until the execution ends or has to wait. No virtual time passes."""
+        __tracebackhide__ = True
+        key = f"{self._first_id} {key or f'~{next(self._runner.update_numbers)}'}"
+        if find_update(self._runner, key) is None:
+            post_update(self._runner, self._live(), name, self._encoded(name, payload), key)
+        self._world.run()
+        return UpdateHandle(self._runner, key)
+
+    def _encoded(self, name: str, payload: Any) -> bytes:
+        __tracebackhide__ = True
+        types = self._runner.plans[self._execution.plan].definition.types
+        return codec.encode(_to_value(payload, "payload", types, name))
+
     def approve(self, name: str | None = None, /, *, by: str | None = None, **fields: Any) -> None:
         """Approve the first waiting approval, or the one with this name.
 
@@ -276,6 +316,18 @@ class ExecutionHandle:
         __tracebackhide__ = True
         self._world.apply(command)
         self._world.run()
+
+
+class UpdateHandle:
+    """An update that a test has sent."""
+
+    def __init__(self, runner: TaskRunner, key: str) -> None:
+        self._runner, self._key = runner, key
+
+    def result(self) -> Any:
+        """Advance the virtual time until the update has its reply, as `ExecutionHandle.update` does."""
+        __tracebackhide__ = True
+        return await_reply(self._runner, self._key)
 
 
 def _name_of(target: object) -> str:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from node.language.v2.steps.code import NONDETERMINISTIC
 from pytest_thaiyyal.mocks import fail
 from thaiyyal import StepFailed, workflows
+from thaiyyal.contract.emitted_values import EMIT
 from thaiyyal.contract.serialization import pack, unpack
+from thaiyyal.files import from_json
 from thaiyyal.workflows.call_sites import call_sites_of
 from thaiyyal.workflows.turns import TurnHandler
 
@@ -25,6 +28,16 @@ class FunctionHost:
     def __init__(self) -> None:
         self.replays = False
         self._turns = TurnHandler()
+        self.emitted: list[tuple[str, Any]] = []
+        """The values that functions and steps have emitted, each with its execution ID."""
+        self._causes: set[tuple[str, str]] = set()
+
+    def _log(self, execution_id: str, stream: str, text: str, fields: Mapping[str, Any]) -> None:
+        if stream != EMIT:
+            print_log(stream, text, fields)
+        elif (execution_id, fields["cause"]) not in self._causes:
+            self._causes.add((execution_id, fields["cause"]))
+            self.emitted.append((execution_id, from_json(text)))
 
     def run_turn(self, name: str, request: Mapping[str, Any]) -> dict[str, Any]:
         """Return the response to a turn. Raises `StepFailed`, or fails the test if a replay differs."""
@@ -33,7 +46,9 @@ class FunctionHost:
             self.close()
         packed = pack(request)
         try:
-            response = self._turns.handle(declared, unpack(packed), print_log)
+            response = self._turns.handle(
+                declared, unpack(packed), partial(self._log, request["execution_id"])
+            )
             if (
                 self.replays and "result" in response
             ):  # No later turn replays the code after the last `await`.

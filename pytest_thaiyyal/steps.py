@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
@@ -68,6 +69,7 @@ class TaskRunner:
         self.heartbeats: dict[str, list[Any]] = {}  # By idempotency key, which the attempts of a step share.
         self.child_mocks: dict[str, Mock] = {}  # By workflow ID: the mock of the child that was started last.
         self.plans: dict[bytes, Plan] = {}
+        self.update_numbers = itertools.count()
         self._loop: asyncio.Runner | None = None
 
     def register(self, workflow_id: str, definition: Mapping[str, Any]) -> CompiledDefinition:
@@ -314,6 +316,7 @@ class _TaskRun:
             heartbeats=heartbeats,
             secrets=SampleSecrets(self._runner.secrets),
             call_connection=partial(self._call_connection, step_id),
+            all_emitted=self._runner.functions.emitted,
         )
 
     def _record(self, name: str, step_id: str, arguments: dict[str, Any]) -> Call:
@@ -359,6 +362,11 @@ class _StepContext(Context):
     """The `ctx` of a step. It prints its log lines, and its tokens are placeholders."""
 
     call_connection: Callable[[bytes], Future[bytes]]
+    all_emitted: list[tuple[str, Any]]
+
+    def emit(self, value: Any, /) -> None:
+        super().emit(value)
+        self.all_emitted.append((self.execution_id, self.emitted[-1]))
 
     def log(self, message: str, /, **fields: Any) -> None:
         print_log("log", log_text(message), log_fields(fields))

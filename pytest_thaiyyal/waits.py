@@ -23,6 +23,7 @@ from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.state import State
 from node.errors import RequestInvalid
 from node.language import codec
+from node.language.v2.steps.code import FUNCTION_BUG, QUERY, UPDATE
 from pytest_thaiyyal.mocks import fail
 
 
@@ -33,7 +34,10 @@ def waits_of(state: State, x: Execution) -> Iterator[str]:
         for _, write in blocking_writes(x, program):
             yield f"a person to resolve the in-doubt write of step {write.step}"
     for dead in state.deadletters.of_execution(x.id):
-        yield f"a redrive of step {dead.step}, which failed: {dead.error.message}"
+        if dead.error.type == FUNCTION_BUG:
+            yield f'a fix of the bug that has paused it ({dead.error.message}), as its policy on_bug is not "fail"'
+        else:
+            yield f"a redrive of step {dead.step}, which failed: {dead.error.message}"
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             step = program.segments[attempt.segment].steps[0]
@@ -53,6 +57,14 @@ def waits_of(state: State, x: Execution) -> Iterator[str]:
                 names = program.first_steps if attempt.stage == Stage.TIMER else program.last_steps
                 kinds: dict[int, str] = {Stage.TIMER: "the timer of ", Stage.BACKOFF: "a retry of "}
                 yield f"{kinds.get(attempt.stage, '')}step {names[attempt.segment]}{detail}"
+    for name, kind in program.plan.message_handlers.items() if x.mailbox and not x.paused else ():
+        if kind != QUERY and x.mailbox and name not in x.mailbox.blocked:
+            yield f"the {kind} {name!r}"
+
+
+def is_paused_by_bug(state: State, x: Execution) -> bool:
+    """Return whether a bug in its function has paused an execution."""
+    return any(dead.error.type == FUNCTION_BUG for dead in state.deadletters.of_execution(x.id))
 
 
 def waits_text(state: State, x: Execution) -> str:
@@ -65,7 +77,9 @@ def signal_command(state: State, x: Execution, name: str, payload: bytes) -> c.S
     __tracebackhide__ = True
     definition = state.definitions[x.plan]
     steps = signal_steps_in(definition.program, definition.payload) or ()
-    segments = [each.segment for each in steps if each.type != APPROVAL and each.may_wait_for(name)]
+    segments = [
+        each.segment for each in steps if each.type not in (APPROVAL, UPDATE) and each.may_wait_for(name)
+    ]
     if not segments:
         fail(
             f"workflow {x.workflow_id} never waits for the signal {name!r}; it waits for {waits_text(state, x)}"

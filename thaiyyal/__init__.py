@@ -40,7 +40,7 @@ from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
 from thaiyyal.files import File
 from thaiyyal.step_types import StepContext, StepFailed, StepTypeError, step_type
 from thaiyyal.workflows.declarations import workflow
-from thaiyyal.workflows.errors import CallFailed, NondeterminismError
+from thaiyyal.workflows.errors import CallFailed, NondeterminismError, Rejected
 
 if TYPE_CHECKING:
     from thaiyyal.client import (
@@ -89,6 +89,7 @@ __all__ = [
     "OtherExecution",
     "PostgresConnection",
     "Progress",
+    "Rejected",
     "Secret",
     "SqliteConnection",
     "Start",

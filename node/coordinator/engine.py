@@ -271,7 +271,8 @@ class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):
     attempt_failed, execution_cancelling, execution_completed, execution_failed, execution_cancelled,
     execution_terminated, signal_received, decision_counted, timer_fired, step_dead_lettered, dead_letter_redriven,
     dead_letter_resolved, dead_letter_purged, dead_letter_refused, question_reminded, question_escalated,
-    question_handed_on, question_asked_back, question_replied, task_cut_off, signals_unread, write_in_doubt.
+    question_handed_on, question_asked_back, question_replied, task_cut_off, signals_unread, write_in_doubt,
+    update_accepted.
 
     In addition, loop_progress summarizes a loop whose iterations do not fit into the history.
     """

@@ -73,6 +73,15 @@ class Mismatch(NamedTuple):
     expected: tuple[str, ...] = ()  # The allowed types, if the value has none of them.
 
 
+class Handler(Struct, frozen=True):
+    """A query, update or signal handler. The schema of its payload is in `DeclaredTypes.signals`."""
+
+    kind: str
+    description: str = ""
+    parameter: str = ""  # The name of the parameter that receives the payload, if there is one.
+    result: Schema = Schema()
+
+
 class DeclaredTypes(Struct, frozen=True, forbid_unknown_fields=True):
     """The `types` of a definition."""
 
@@ -84,6 +93,7 @@ class DeclaredTypes(Struct, frozen=True, forbid_unknown_fields=True):
     definitions: dict[str, Schema] = msgspec.field(default={}, name="$defs")
     python: dict[str, Any] = {}
     """The annotations for the Python client (thaiyyal/contract/conversion/remote_hints.py). No check uses them."""
+    handlers: dict[str, Handler] = {}
 
     @property
     def inputs_need_code(self) -> bool:

@@ -101,18 +101,24 @@ class HostServer:
                         code=triggers.NOT_ACKNOWLEDGED,
                     )
                 await self._readers[of].acknowledge(count)
-            case ["replay" | "check_types", name, *rest]:
+            case ["replay" | "query" | "check_types", name, *rest]:
                 # The function's output may quote values, which belong in no log.
                 with redirect_stdout(StringIO()), redirect_stderr(StringIO()):
                     return _inspect_function(operation, name, *rest)
         return None  # also the response to a "ping"
 
 
-def _inspect_function(operation: str, name: str, subject: Any, detail: Any) -> dict[str, Any]:
-    """Replay a history, or return whether the workflow would reject a signal, a supplied result or its inputs."""
+def _inspect_function(operation: str, name: str, subject: Any, detail: Any = None) -> dict[str, Any]:
+    """Replay a history, answer a query, or return whether the workflow would reject a value."""
     from thaiyyal.workflows import inspection, registered  # Most packages have no workflow functions.
     from thaiyyal.workflows.values import arrivals, supplied_results
 
+    if operation == "query":
+        from thaiyyal.workflows.handlers.queries import QUERIES
+
+        response = QUERIES.handle(registered()[name], subject)
+        QUERIES.sweep_later()
+        return response
     if operation == "replay":
         return inspection.replay(registered()[name], subject, shows_tasks=detail)
     if isinstance(subject, list):

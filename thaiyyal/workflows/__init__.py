@@ -24,6 +24,7 @@ Running:
     bugs.py               tells bugs, which can pause the execution, from deliberate failures
     failures.py           turns the function's exception into an error with a source line
     inspection.py         replays a function outside a turn, and describes its local variables
+    handlers/             queries, updates, signal handlers and `ctx.wait_until`
     values/               converts and checks the values that enter and leave a function
 
 Tasks and timers:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import cache
 from types import FunctionType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Union
 
 from thaiyyal import step_types
 from thaiyyal.contract.fields import MARKUP_FLAGS, raw
@@ -27,6 +27,7 @@ from thaiyyal.workflows.computed_policies import COMPUTABLE
 from thaiyyal.workflows.declarations import NAME, DeclaredWorkflow, declaration_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import problem_of_call
+from thaiyyal.workflows.handlers.declared import QUERY, HandlerSite, find_handlers
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, last_name, reachable_sources
 
 _STEP_TYPES: Final = {
@@ -129,6 +130,22 @@ class CallSites:
         self._passed_on = [policy for source in self.sources for policy in self._policies_passed_on(source)]
         for source, node in calls:
             self._visit(source, node)
+        self.handlers: Final = find_handlers(self.sources, lambda *each: bool(self._policies_of(*each)))
+        for handler in self.handlers.values():
+            self._add_handler(handler)
+
+    def _add_handler(self, handler: HandlerSite) -> None:
+        """Declare the payload of a handler. A step that is never called stands for its messages in the definition."""
+        if other := next((each for each in self.signals if each.name == handler.name), None):
+            text = (
+                f"{handler.name} has a handler on line {handler.line}, so ctx.signal() cannot wait for it too"
+            )
+            raise WorkflowInvalid(text, other.file, other.line)
+        hint = Union[handler.hint, None] if handler.has_default else handler.hint  # noqa: UP007
+        self.signals.append(SignalType(handler.name, hint, handler.file, handler.line))
+        if handler.kind != QUERY:
+            site = _site("signal", "wait_signal", {"name": handler.name}, {})
+            self._add(site, f"{self.own.name_of(handler.file)}:{handler.line}")
         for (
             sites
         ) in self.by_line.values():  # A computed value that equals a constant must not change the step.

@@ -9,7 +9,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Final, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from thaiyyal.contract.conversion import ConversionError, hints_of
 from thaiyyal.contract.emitted_values import emitted_text
@@ -24,6 +24,7 @@ from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.durations import sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.guards import unguarded
+from thaiyyal.workflows.handlers.declared import QUERY, SIGNAL, UPDATE
 from thaiyyal.workflows.other_executions import OtherExecution
 from thaiyyal.workflows.tasks.gathered_calls import watch_gathered_call
 from thaiyyal.workflows.undo_policies import prepare_compensation
@@ -39,7 +40,10 @@ _R = TypeVar("_R")
 _R_co = TypeVar("_R_co", covariant=True)
 _Call = Coroutine[Any, Any, _R]
 _Function = Callable[..., Any]
+_F = TypeVar("_F", bound=_Function)
 _Prepared = tuple[CallSite, dict[str, Any], str]
+restart_after_events: Final = 10_000
+"""The number of results, timers, updates and signals after which `ctx.should_restart` is true."""
 
 if TYPE_CHECKING:
 
@@ -259,6 +263,55 @@ class WorkflowContext:
         dumped = self._dump(function, inputs, "restart")
         exact = None if dumped is None else {"inputs": stored | dumped}
         self._run.restart(*self._prepare("restart", "restart", {"inputs": stored | inputs}, exact))
+
+    @overload
+    def query(self, name: _F, /) -> _F: ...
+    @overload
+    def query(self, name: str = ..., /) -> Callable[[_F], _F]: ...
+    def query(self, name: Any = "", /) -> Any:
+        """Declare the decorated function as a query, which reads the function's state. It cannot wait or make calls."""
+        return self._handler(QUERY, name)
+
+    @overload
+    def update(self, name: _F, /) -> _F: ...
+    @overload
+    def update(self, name: str = ..., /, *, concurrent: bool = False) -> Callable[[_F], _F]: ...
+    def update(self, name: Any = "", /, *, concurrent: bool = False) -> Any:
+        """Declare the decorated function as an update, which changes the state, and replies with its result.
+
+        It raises `Rejected` to refuse the update. Update and signal handlers run one at a time, unless `concurrent`.
+        """
+        return self._handler(UPDATE, name)
+
+    @overload
+    def on_signal(self, name: _F, /) -> _F: ...
+    @overload
+    def on_signal(self, name: str = ..., /, *, concurrent: bool = False) -> Callable[[_F], _F]: ...
+    def on_signal(self, name: Any = "", /, *, concurrent: bool = False) -> Any:
+        """Declare the decorated function as the handler of a signal. It runs like an update, but has no reply."""
+        return self._handler(SIGNAL, name)
+
+    def _handler(self, kind: str, name: str | _Function) -> Any:
+        if not isinstance(name, str):
+            return self._handler(kind, "")(name)
+
+        def register(function: _Function) -> _Function:
+            self._run.handlers.register(kind, name or function.__name__, function)
+            return function
+
+        return register
+
+    def wait_until(
+        self, condition: Callable[[], object], /, *, timeout: float | timedelta | None = None
+    ) -> _Call[bool]:
+        """Wait until `condition()` is true. Raises `TimeoutError` after `timeout` seconds, or that `timedelta`."""
+        seconds = None if timeout is None else sleep_seconds(timeout, self._run.version)
+        return self._run.conditions.wait(condition, seconds)
+
+    @property
+    def should_restart(self) -> bool:
+        """Whether the history has become so long that the function should call `restart` soon."""
+        return self._run.received >= restart_after_events
 
     def patched(self, name: str, /) -> bool:
         """Return False while the function replays history from before this change of its code, and True afterwards."""

@@ -12,6 +12,7 @@ from thaiyyal.contract.type_hints import Json
 from thaiyyal.workflows.call_sites import COMPENSATION, call_sites_of, undo_id, with_seconds
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
+from thaiyyal.workflows.handlers.declared import QUERY, SIGNAL, UPDATE
 from thaiyyal.workflows.sources import source_text
 from thaiyyal.workflows.undo_policies import compensation_data, problem_of_signatures, write_data
 from thaiyyal.workflows.unused_results import check_awaits
@@ -42,7 +43,10 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
     if (on_bug := own_policy.pop("on_bug", None)) not in (None, "pause", "fail"):
         text = f'the policy on_bug must be "pause" or "fail", not {on_bug!r}'
         raise WorkflowInvalid(text, sites.sources[0].file, sites.sources[0].node.lineno)
-    settings = {"on_bug": on_bug, "patches": list(sites.patches)}
+    settings = {"on_bug": on_bug, "patches": list(sites.patches)} | {
+        field: [name for name, each in sites.handlers.items() if each.kind == kind]
+        for field, kind in (("signals", SIGNAL), ("updates", UPDATE), ("queries", QUERY))
+    }
     nodes: list[Json] = [
         {
             "id": name,

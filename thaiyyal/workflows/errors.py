@@ -27,6 +27,13 @@ class CallFailed(StepFailed):
         """The position of the failure in the history. A retry of the execution continues from there."""
 
 
+class Rejected(StepFailed):
+    """Raised by a handler to refuse its update, signal or query. The caller gets `message` and `code`."""
+
+    def __init__(self, message: str, *, code: str = "rejected") -> None:
+        super().__init__(message, code=code, retryable=False)
+
+
 class MissingAwait(StepFailed):
     """The failure of a function that has not awaited its call of `name` at `location`."""
 

@@ -189,23 +189,27 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
         self.now = 0.0
         self.is_stopped = False
         self.numbers = itertools.count(1)
+        self.sets_aside: Callable[[asyncio.Handle], bool] | None = None
+        """Takes the callbacks that must run later (handlers/hold.py)."""
         self.tasks: dict[WorkflowTask, None] = {}
         """The unfinished tasks, oldest first. The garbage collector must not decide when one ends."""
         self.ready: deque[asyncio.Handle] = deque()
         self.generators: WeakKeyDictionary[AsyncGenerator[Any, Any], None] = WeakKeyDictionary()
         """The asynchronous generators that have started, oldest first."""
 
-    def run_until_idle(self) -> None:
+    def run_until_idle(self, *, only_first: bool = False) -> None:
         """Run the ready callbacks, and those that they schedule. This must be the thread's running loop."""
         ready = self.ready
         while ready and not self.is_stopped:
             handle = ready.popleft()
             try:
-                if not handle.cancelled():
+                if not (handle.cancelled() or (self.sets_aside and self.sets_aside(handle))):
                     handle._run()
             except SystemExit as error:  # A task has stored it, and passes it on to the code that awaits it.
                 if not isinstance(getattr(handle._callback, "__self__", None), asyncio.Task):  # type: ignore[attr-defined]
                     self.call_exception_handler({"handle": handle, "exception": error})
+            if only_first:
+                return
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None

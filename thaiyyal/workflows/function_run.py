@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import math
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextvars import Context
@@ -30,6 +31,9 @@ from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules, WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.guards import Guards
+from thaiyyal.workflows.handlers.conditions import Conditions, current_handler
+from thaiyyal.workflows.handlers.hold import EndedTooEarly, Hold, hold_mark
+from thaiyyal.workflows.handlers.running import Handlers, RunningHandler
 from thaiyyal.workflows.hidden_calls import imported_names, watcher
 from thaiyyal.workflows.repeated_writes import RepeatedWrites
 from thaiyyal.workflows.tasks.activity import SIGNAL_TYPE, TaskActivity
@@ -38,8 +42,9 @@ from thaiyyal.workflows.values.arrivals import set_aside_bad_starts
 from thaiyyal.workflows.values.generated import GeneratedValues
 from thaiyyal.workflows.values.stored import stored_result
 
-RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
+RESULT, FAILURE, STOPPED, CANCELLATION, MESSAGE = range(5)
 NOT_DETERMINISTIC: Final = "the function is not deterministic, or its code has changed"
+_READS_ONLY: Final = "a query can only read the function's state; use an update to make calls or to restart"
 _DISCARD_ROUNDS_MAX: Final = 5
 _REFUSALS_MAX: Final = 100
 
@@ -59,6 +64,7 @@ class _OpenCall:
     location: str
     waiter: asyncio.Future[Any] | asyncio.TimerHandle | None
     is_signal: bool = False
+    handler: RunningHandler | None = None  # that has made it
 
 
 class FunctionRun:
@@ -129,34 +135,94 @@ class FunctionRun:
             self.sites, lambda text: self.report_log("stderr", text, {}), ends_function=self.version > 1
         )
         self.new_cut_offs: list[list[Any]] = []
+        self.conditions: Final = Conditions()
+        self.handlers: Final = Handlers(self)
+        self._hold: Final = Hold(self.loop)
+        self._ends_too_early = self._is_inspected = False
+        self._messages = 0
+        self.new_messages: list[list[Any]] = []
+        self.held_when_spoiled: list[int] | None = None
+        """The held signals, once a rejected update may have changed the function. It must then be discarded."""
 
     # ---- turns
 
     def advance(
-        self, events: Iterable[list[Any]], log: Log, make_context: Callable[[FunctionRun], Any]
+        self,
+        events: Iterable[list[Any]],
+        log: Log,
+        make_context: Callable[[FunctionRun], Any],
+        messages: Iterable[list[Any]] = (),
     ) -> None:
-        """Start the function if necessary, and pass these events to it.
+        """Start the function if necessary, and pass these events to it, and the messages that it can take.
 
         Raises `FunctionBug`, or `StepFailed` with the code `nondeterministic` if the function differs from its history.
         """
-        self._log = log
-        patches, needs_watch = imported_names(self.sites)
-        patches = patches if self.loop.rules == CURRENT_RULES else [*patches, OLD_BUILTINS]
-        watch = watcher(self.loop, self._forbid) if needs_watch and self.version > 1 else None
-        with Guards(self.loop, self._interrupt, patches, watch) as guards:
-            self._guards = guards
+        self._log, waiting = log, list(messages)
+        with self._new_guards() as guards:
             if self.main is None:
                 self.main = self.loop.create_task(self._run(make_context(self)), context=self.context)
                 self._run_until_idle()
             for kind, number, at, value in events:
-                guards.progress()
-                self.received += 1
-                self.loop.now = max(self.loop.now, at - self.started_at)
-                self.activity.next_event()
-                self._cause, self._emitted = (kind, number), 0
-                self._receive(kind, number, guards.load(value) if callable(value) else value)
+                if waiting and self.received >= self._recorded_events and not self._take(waiting, at):
+                    break
+                can_start = kind == MESSAGE and self.handlers.can_start(number[0])
+                self._begin_event(at, (kind, number))
+                value = guards.load(value) if callable(value) else value
+                if kind == MESSAGE:
+                    self._replay_message(number[0], number[1], value, can_start=can_start)
+                elif self._is_held(number):
+                    self._hold.events.append((kind, number, value))
+                else:
+                    self._receive(kind, number, value)
                 self._run_until_idle()
+            else:
+                if waiting:
+                    self._take(waiting, math.inf)
         self._log = None
+
+    def _new_guards(self) -> Guards:
+        patches, needs_watch = imported_names(self.sites)
+        patches = patches if self.loop.rules == CURRENT_RULES else [*patches, OLD_BUILTINS]
+        watch = watcher(self.loop, self._forbid) if needs_watch and self.version > 1 else None
+        self._guards = Guards(self.loop, self._interrupt, patches, watch)
+        return self._guards
+
+    def _begin_event(self, at: float, cause: object) -> None:
+        self._guards.progress()
+        self.received += 1
+        self.loop.now = max(self.loop.now, at - self.started_at)
+        self.activity.next_event()
+        self._cause, self._emitted = cause, 0
+        if self.handlers.sites and self.generated.marked_at(hold_mark(self.received)) < math.inf:
+            self._hold.start()
+
+    def commands(self) -> list[list[Any]]:
+        """Return the lists of everything that the node does not have yet."""
+        return [
+            *(self.new_calls, self.new_cancellations, self.new_repeats, self.new_policies, self.new_cut_offs),
+            *(self.generated.new, self.new_emitted),
+        ]
+
+    def inspect[T](self, read: Callable[[], T]) -> T:
+        """Call code that reads the idle function's state. Raises `StepFailed` if it does something forbidden."""
+        results: list[T] = []
+        generators = [
+            (each, each.getstate()) for each in (self._random, vars(self).get("library_random")) if each
+        ]
+        before = self.outcome, self.failure, self._random
+        self.outcome, self.failure, self._is_inspected, self.loop.is_stopped = "", None, True, False
+        self.loop.ready.appendleft(
+            asyncio.Handle(lambda: results.append(read()), (), self.loop, self.context.copy())
+        )
+        with self._new_guards(), contextlib.suppress(_Abandoned):
+            self.loop.run_until_idle(only_first=True)
+        if self.failure is not None or not results:
+            raise self.failure or StepFailed(_READS_ONLY, code="forbidden_call")
+        self.outcome, self.failure, self._random = before
+        self._is_inspected = False
+        for generator, state in generators:
+            generator.setstate(state)
+        return results[0]
 
     def discard(self) -> None:
         """Release the function. Its `finally` blocks run, but can make no call and write no log line."""
@@ -188,21 +254,23 @@ class FunctionRun:
 
     def _run_until_idle(self) -> None:
         try:
-            self.loop.run_until_idle()
+            self._settle()
             self.activity.forgotten.report()
             main = None if self._has_returned or self._is_abandoned else self.main
             if main and self.supervisor.should_interrupt(
-                is_stuck=not self.open, is_cancelled=self._is_cancelled
+                is_stuck=not (self.open or self.handlers.is_listening), is_cancelled=self._is_cancelled
             ):
                 self._judge(self.supervisor.raised, is_of_task=True)
                 self.activity.is_ending = True
                 main.cancel()
-                self.loop.run_until_idle()
+                self._settle()
         except _Abandoned:
             pass
         if self._load_error is not None:
             raise self._load_error
-        if not (self.open or self.outcome or self._mismatch or self._bug):
+        if self._ends_too_early:
+            raise EndedTooEarly(self.received)
+        if not (self.open or self.outcome or self._mismatch or self._bug or self.handlers.is_listening):
             text = (
                 "the function waits for something that can never happen, because none of its calls is running"
             )
@@ -210,7 +278,7 @@ class FunctionRun:
                 text += f"; after ctx.restart() at {restart.call[2]}, signals go to the next execution"
             if self.timers.endless_at:
                 text += f"; the duration of the timer at {self.timers.endless_at} must be below 95 years"
-            self._abandon(self._waiting_location(), text, "deadlock")
+            self._abandon(self._waiting_location(), text + self.handlers.stuck_hint(), "deadlock")
         if self._bug is not None:
             raise self._bug
         if self.outcome and not self._has_cancelled_calls:
@@ -222,9 +290,38 @@ class FunctionRun:
         if self._mismatch:
             raise StepFailed(self._mismatch, code="nondeterministic", retryable=False)
 
+    def _settle(self) -> None:
+        """Run the function until no callback is ready, and no condition holds."""
+        self.loop.run_until_idle()
+        while (self.conditions.waiting or self.handlers.sites) and not self.loop.is_stopped and self._wake():
+            self.loop.run_until_idle()
+
+    def _wake(self) -> bool:
+        """Do the next thing that an idle function is waiting for, and return whether there was one."""
+        hold, handlers = self._hold, self.handlers
+        if hold.is_on:
+            if handlers.is_busy() and not self._is_cancelled:
+                return False
+            hold.end()
+        elif self.conditions.wake_one():
+            pass
+        elif hold.events:
+            self._receive(*hold.events.popleft())
+        elif handlers.is_finishing and not handlers.is_busy():
+            # Without a step or child that a background task waits for, nothing would wake these handlers.
+            is_working = any(
+                isinstance(each.waiter, asyncio.Future) and not each.is_signal for each in self.open.values()
+            )
+            return not is_working and handlers.interrupt()
+        else:
+            return False
+        return True
+
     def _receive(self, kind: int, number: int, value: Any) -> None:
         if kind == CANCELLATION:
-            if not self._has_returned and self.main is not None:
+            if self.handlers.is_finishing:
+                self.handlers.interrupt()
+            elif not self._has_returned and self.main is not None:
                 self.supervisor.log_unretrieved()
                 self._is_cancelled = self.main.cancel()
             return
@@ -251,6 +348,69 @@ class FunctionRun:
                 call.location, f"the timer failed: {value['error']['message']}", value["error"]["code"]
             )
 
+    # ---- handlers
+
+    @property
+    def takes_messages(self) -> bool:
+        """Whether a handler may start."""
+        return not (self._has_returned or self._is_abandoned or self.supervisor.restart or self._hold.is_on)
+
+    def held_signals(self) -> list[int]:
+        """Return the ended calls whose signal the function may still give back."""
+        held = self.activity.held_signals.calls()
+        return held + [number for _, number, _ in self._hold.events] if self._hold.events else held
+
+    def _take(self, waiting: list[list[Any]], until: float) -> bool:
+        """Take the messages that arrived up to this time and can start. Return False if the run is then spoiled."""
+        while message := next(
+            (each for each in waiting if each[2] <= until and self.handlers.can_start(each[0])), None
+        ):
+            waiting[:] = [each for each in waiting if each is not message]
+            name, key, at, payload = message
+            counts, held = list(map(len, self.commands())), self.held_signals()
+            before = self.received, self.calls, self._messages, self.loop.now
+            self._begin_event(at, None)
+            handler = self._start_handler(name, key, payload)
+            self.new_messages.append([name, -1 if handler.is_rejected else before[0]])
+            if handler.is_rejected:
+                self.received, self.calls, self._messages, self.loop.now = before
+                for commands, count in zip(self.commands(), counts, strict=True):
+                    del commands[count:]
+                if not handler.has_changed_nothing or self._hold.is_on:
+                    self.held_when_spoiled = held
+                    return False
+            self._run_until_idle()
+        return True
+
+    def _start_handler(self, name: str, key: str, payload: Any) -> RunningHandler:
+        self._messages += 1
+        self._cause = MESSAGE, self._messages
+        return self.handlers.start(name, key, payload)
+
+    def _replay_message(self, name: str, key: str, payload: Any, *, can_start: bool) -> None:
+        site = self.handlers.sites.get(name)
+        location = self.sites.location if site is None else f"{self.sites.own.name_of(site.file)}:{site.line}"
+        if not can_start:
+            self._differs(location, f"it has no handler that can take {name} at this point", None)
+        elif self._start_handler(name, key, payload).is_rejected:
+            self._differs(location, f"it now rejects an update {name} that it had accepted", None)
+
+    def _is_held(self, number: int) -> bool:
+        call = self.open.get(number) if self._hold.is_on else None
+        return call is not None and call.handler is None
+
+    def _wait_for_handlers(self) -> None:
+        """Abandon a function that is about to end while a handler waits for a call, to repeat the turn with a hold."""
+        is_first_time = self.is_live and self.generated.marked_at(hold_mark(self.received)) == math.inf
+        if (
+            is_first_time
+            and current_handler.get() is None
+            and not self._is_cancelled
+            and self.handlers.is_busy()
+        ):
+            self._ends_too_early = self._is_abandoned = self.loop.is_stopped = True
+            raise _Abandoned
+
     # ---- calls
 
     @property
@@ -274,6 +434,8 @@ class FunctionRun:
         """Number a call, and compare it with the history if it is not new."""
         if self._is_abandoned:
             raise _Abandoned
+        if self._is_inspected:
+            raise StepFailed(_READS_ONLY, code="forbidden_call")
         if asyncio._get_running_loop() is not self.loop:
             raise NondeterminismError("ctx works only in the tasks of its own workflow function")
         step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
@@ -328,7 +490,7 @@ class FunctionRun:
         first = self._writes.first_call(site, arguments, number)
         if first != number and number >= len(self._recorded) and self.version > 1:
             self.new_repeats.append([number, first])
-        self.open[number] = _OpenCall(site.id, location, future, is_signal)
+        self.open[number] = _OpenCall(site.id, location, future, is_signal, current_handler.get())
         try:
             return await self.activity.wait_for_call(future, site, location, number, name)
         except asyncio.CancelledError:
@@ -348,7 +510,7 @@ class FunctionRun:
             self._refuse()
             return None
         number = self.issue(self.sites.timer, {"duration": round(seconds, 6)}, location)
-        self.open[number] = _OpenCall(self.sites.timer.id, location, timer)
+        self.open[number] = _OpenCall(self.sites.timer.id, location, timer, False, current_handler.get())
         return number
 
     def cancel(self, number: int) -> None:
@@ -370,6 +532,11 @@ class FunctionRun:
 
     def restart(self, site: CallSite, arguments: dict[str, Any], location: str) -> NoReturn:
         """Unwind the current task. The function receives no further signal, and restarts when it has ended."""
+        if self._is_inspected:
+            raise StepFailed(_READS_ONLY, code="forbidden_call")
+        if self.handlers.running:
+            self._wait_for_handlers()
+            self.handlers.interrupt(spares_readers=True)  # The restart would lose their changes.
         restart, self.activity.is_ending = RestartRequested(site, arguments, location), True
         if self.version > 1:
             self.supervisor.restart = self.supervisor.restart or restart
@@ -386,11 +553,16 @@ class FunctionRun:
             inputs = self.generated.load_inputs(self.declared.function, self.inputs)
             coroutine = self.declared.function(ctx, **inputs)
             self.frame = getattr(coroutine, "cr_frame", None)
-            self.result = stored_result(self.declared.function, await coroutine, self.exact_result)
+            result = await coroutine
+            if self.handlers.running:
+                self._wait_for_handlers()
+            self.result = stored_result(self.declared.function, result, self.exact_result)
         except BaseException as raised:
             error, self.activity.forgotten.has_unwound = raised, True
         self._has_returned, ended_at = True, self.received - 1
         self._judge(error)
+        if self.handlers.running and not (self._is_abandoned or self._is_cancelled):
+            await self.handlers.finish()
         self.activity.is_ending = True
         if not self._is_abandoned:
             await self.activity.finish_retried_tasks(error)
@@ -470,8 +642,8 @@ class FunctionRun:
 
     def _judge_early(self, handled: BaseException) -> None:
         """Judge an exception before the cleanup that it has started makes a call, which fixed code would not make."""
-        is_main = asyncio.current_task() is self.main
-        if is_main and is_bug(handled) and will_escape(handled, sys._getframe(), self.sites):
+        ends_function = asyncio.current_task() in (self.main, *(each.task for each in self.handlers.running))
+        if ends_function and is_bug(handled) and will_escape(handled, sys._getframe(), self.sites):
             self._judge(handled)
 
     # ---- replay
@@ -485,7 +657,7 @@ class FunctionRun:
         """Return False while the function replays events that it had received before its code had this patch."""
         since = self.generated.marked_at(f"patch {name}")
         if since > self.received and self.is_live:
-            self.generated.mark(f"patch {name}")
+            self.generated.mark(f"patch {name}", self.received)
         elif since > self.received:
             self.unpatched[name] = None
             return False

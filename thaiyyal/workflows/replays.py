@@ -13,6 +13,7 @@ from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules
 from thaiyyal.workflows.function_run import NOT_DETERMINISTIC, FunctionRun, Log
+from thaiyyal.workflows.handlers.hold import EndedTooEarly, hold_mark
 
 _VERSIONS_DIFFER: Final = "Versions of Python can compute different results"
 
@@ -25,14 +26,27 @@ def start_run(
     A history that started on a definition of version 1 does not say which rules it followed, so each is tried.
     """
 
+    holds: list[int] = []
+
+    def fresh_request() -> dict[str, Any]:
+        again: dict[str, Any] = unpack(unchanged) | {"calls": request["calls"]}
+        again["events"] = [copy or event for copy, event in zip(again["events"], events, strict=True)]
+        return again
+
     def attempt(given: Mapping[str, Any], rules: Rules) -> tuple[FunctionRun, StepFailed | None]:
         run = FunctionRun(declared, given, rules)
+        for at in holds:
+            run.generated.mark(hold_mark(at), at)
         run.on_bug = given.get("on_bug", "")
         run.context.run(prepare, run)
         try:
-            run.advance(given["events"], log, WorkflowContext)
+            run.advance(given["events"], log, WorkflowContext, given.get("messages", ()))
         except StepFailed as differs:
             return run, differs
+        except EndedTooEarly as early:
+            run.discard()
+            holds.append(early.at)
+            return attempt(fresh_request(), rules)
         except BaseException:
             run.discard()
             raise
@@ -43,16 +57,15 @@ def start_run(
     )
     events = request["events"]
     loaded = [None if callable(event[3]) else event for event in events]
+    may_repeat = request["calls"] or request["events"] or request.get("messages")
     # The function may modify its values.
-    unchanged = pack({**request, "calls": (), "events": loaded}) if request["calls"] else b""
+    unchanged = pack({**request, "calls": (), "events": loaded}) if may_repeat else b""
     best, error = attempt(request, usual)
     if isinstance(error, FunctionBug):  # The function has matched its history.
         return best, error
     may_be_old = error is not None or (best.version == 1 and _goes_beyond(best, request))
     for rules in others if may_be_old and unchanged and best.loop.depends_on_rules else ():
-        again = unpack(unchanged) | {"calls": request["calls"]}
-        again["events"] = [copy or event for copy, event in zip(again["events"], events, strict=True)]
-        run, other_error = attempt(again, rules)
+        run, other_error = attempt(fresh_request(), rules)
         is_exact = other_error is None and not _goes_beyond(run, request)
         if is_exact or (error is not None and other_error is None):
             best, run, error = run, best, None

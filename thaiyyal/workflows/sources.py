@@ -146,6 +146,10 @@ class FunctionSource:
                 self.resolve(each.func) is kind for kind in (timedelta, dict, frozendict)
             ):
                 return UNKNOWN
+        return self.evaluate(node)
+
+    def evaluate(self, node: ast.expr) -> Any:
+        """Return the value of an expression with the module's names, or `UNKNOWN` if that fails."""
         try:
             return eval(compile(ast.Expression(node), self.file, "eval"), dict(self._names))  # noqa: S307 - the module has already run
         except Exception:

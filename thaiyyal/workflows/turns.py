@@ -8,7 +8,9 @@ A request has these fields:
 - `execution_id`.
 - `session`: the value from the previous response, or null for a first turn or a replay.
 - `events`: `[kind, call, time, value]` for each new event, or for all events in a replay. The kinds are 0 for a result,
-  1 for a failure, 2 for a cancelled call that has stopped, and 3 for the cancellation of the execution.
+  1 for a failure, 2 for a cancelled call that has stopped, 3 for the cancellation of the execution, and 4 for a message
+  that the function has taken, whose `call` is `[name, idempotency key]`.
+- `messages`, if there are any: `[name, idempotency key, time, payload]` for the oldest waiting updates and signals.
 - `on_bug`: `pause` if a bug pauses the execution, `pause_after_undo` if it does so once the function has registered a
   compensation, or "" if it fails the execution.
 
@@ -39,6 +41,10 @@ response is `{"result": …}` or a failure. Otherwise it has:
   restarts. `step` and `signal` are the step IDs of its call and of the signal that it was handling, or "".
 - `generated`, if there are any: `[record, events received before]` for each conversion that has generated values,
   such as a default ID. The node does not interpret a record.
+- `messages`, if the function has handlers: `[name, events received before]` for each message that it has taken, with -1
+  for a rejected update. `blocked` has the names of the handlers that cannot start now.
+- `replies`, if there are any: `[idempotency key, status, value]` for each update that has ended.
+- `is_discarded`, if the process has discarded the function.
 - `outcome`, if the function has ended: `completed`, `cancelled`, or `failed` with the event `failed_at`.
 """
 
@@ -57,6 +63,7 @@ from thaiyyal.workflows.bugs import FunctionBug
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.function_run import FunctionRun, Log
+from thaiyyal.workflows.handlers.hold import EndedTooEarly
 from thaiyyal.workflows.replays import start_run
 
 sessions_max: Final = 2000
@@ -103,16 +110,20 @@ class TurnHandler:
             if session is not None:
                 if run.on_bug != "pause":
                     run.on_bug = request.get("on_bug", "")
-                run.advance(request["events"], log, WorkflowContext)
+                run.advance(request["events"], log, WorkflowContext, request.get("messages", ()))
             for text, cause in run.new_emitted:
                 log(EMIT, text, {"cause": cause})
             run.new_emitted.clear()
             has_commands = run.new_calls or run.new_cancellations or run.new_cut_offs or run.open
+            has_commands = has_commands or run.new_messages or run.handlers.new_replies
             has_commands = has_commands or ([] if knows_outcome else run.generated.new)
             if run.outcome == "completed" and not has_commands:
                 return {"result": run.result}
             if run.failure is not None and knows_outcome and not has_commands:
                 raise run.failure
+        except EndedTooEarly:
+            run.discard()
+            return {}
         except FunctionBug as bug:
             run.discard()
             return {"bug": [bug.code, bug.message]}
@@ -130,7 +141,7 @@ class TurnHandler:
             "first_call": run.calls - len(run.new_calls),
             "calls": run.new_calls,
             "cancelled": run.new_cancellations,
-            "held_signals": run.activity.held_signals.calls(),
+            "held_signals": run.held_signals(),
             "cut_offs": run.new_cut_offs,
         }
         run.new_calls, run.new_cancellations = [], []
@@ -141,6 +152,14 @@ class TurnHandler:
         if run.new_policies:
             response["policies"], run.new_policies = run.new_policies, []
         run.new_cut_offs = []
+        if run.handlers.sites:
+            response |= {"messages": run.new_messages, "blocked": run.handlers.blocked()}
+            run.new_messages = []
+        if run.handlers.new_replies:
+            response["replies"], run.handlers.new_replies = run.handlers.new_replies, []
+        if run.held_when_spoiled is not None:
+            response |= {"held_signals": run.held_when_spoiled, "is_discarded": True}
+            self._sessions.pop(run.execution_id).run.discard()
         if len(self._sessions) > sessions_max:
             self._sessions.pop(next(iter(self._sessions))).run.discard()
         return response | {"outcome": run.outcome, "failed_at": run.failed_at} if run.outcome else response

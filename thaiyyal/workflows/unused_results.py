@@ -13,7 +13,7 @@ from thaiyyal.workflows.call_sites import CallSites
 from thaiyyal.workflows.errors import MissingAwait, WorkflowInvalid
 from thaiyyal.workflows.sources import FunctionNode, FunctionSource, last_name
 
-_AWAITED_METHODS: Final = ("call", "sleep", "signal", "approval", "child", "start", "callback")
+_AWAITED_METHODS: Final = ("call", "sleep", "signal", "approval", "child", "start", "callback", "wait_until")
 _ONLY_LOOK: Final = (len, str, repr, bool, print, all, any)
 _WAITS: Final = (ast.Await, ast.AsyncWith, ast.AsyncFor)
 _ENDS: Final = (ast.Expr, ast.FormattedValue, ast.UnaryOp, ast.Compare)

@@ -241,6 +241,31 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         "Invalid signal payload",
         "Send the type that the workflow declares. The execution is still waiting.",
     ),
+    "handler_unknown": ProblemKind(
+        422, "Unknown query or update", "Correct the name. The error lists the valid names."
+    ),
+    "payload_invalid": ProblemKind(422, "Invalid payload", "Send the type that the handler declares."),
+    "query_failed": ProblemKind(
+        422, "The query has failed", "The execution is not affected. See `detail` for the cause."
+    ),
+    "query_not_ready": ProblemKind(
+        409, "The query is not available yet", "Try again when the function has declared it."
+    ),
+    "update_rejected": ProblemKind(
+        422,
+        "The update was rejected",
+        "It has changed nothing. Send a corrected one with a new idempotency key.",
+    ),
+    "update_failed": ProblemKind(
+        422,
+        "The update failed",
+        "Its handler may have done part of its work. Query the state before you send a new one.",
+    ),
+    "update_interrupted": ProblemKind(
+        409,
+        "The update was interrupted",
+        "Its handler may have done part of its work. Query the state before you send a new one.",
+    ),
     "catalogue_refused": ProblemKind(
         422, "The catalogue was rejected", "Fix the catalogue or the access to it, then try again."
     ),

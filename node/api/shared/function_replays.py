@@ -105,7 +105,7 @@ class FunctionReplayer:
 
     def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
-        self._slots = asyncio.Semaphore(replays_max)
+        self.slots = asyncio.Semaphore(replays_max)
 
     async def replay(
         self,
@@ -124,14 +124,10 @@ class FunctionReplayer:
         """
         assert x.calls is not None
         stored = array_of([x.context or codec.encode({}), replace(x.calls, session=None).turn_input()])
-        if (size := await offload_if_large(len(stored), partial(full_size, [stored]))) > replayed_bytes_max:
-            raise Conflict(
-                f"the inputs and the history of the function have {size} bytes, but only {replayed_bytes_max} can be "
-                "replayed to inspect, fork or migrate it (limit: replayed_bytes_max)"
-            )
+        await check_replayable(stored)
         packages = self._leader.state.packages.catalog
         pinned = {pin: packages[pin] for pin in pins_in(definition) if pin in packages}
-        async with self._slots:
+        async with self.slots:
             stored = await self.without_tenant_encryption(x.tenant, stored)
             locks = sorted(await asyncio.to_thread(key_scopes_in, stored))
             seeds = {} if new_key is None else {new_key.id: new_key.seed}
@@ -140,7 +136,7 @@ class FunctionReplayer:
                 text = f"the function has read data that is no longer available: {keys}"
                 return FunctionReplay(error=StepError(DATA_ERASED, text, None, retryable=False), mask=keys)
             pin, step, name, request = await asyncio.to_thread(
-                _request, x.id, definition, pinned, stored, keys
+                replay_request, x.id, definition, pinned, stored, keys
             )
             request["matches_calls"] = matches_calls
             try:
@@ -158,7 +154,7 @@ class FunctionReplayer:
                 found.outcome, matched=found.matched, differs_at=found.differs_at, unpatched=found.unpatched
             )
         locks = [lock for lock in locks if lock.row not in seeds]
-        masked = await self._mask_for_caller(x.tenant, locks) if found.tasks or found.error else ""
+        masked = await self.mask_for_caller(x.tenant, locks) if found.tasks or found.error else ""
         cipher = self.node.vault.encryptor(x.tenant) or NO_ENCRYPTION
         credentials = await asyncio.to_thread(Credentials, [stored])
         tasks = [
@@ -214,7 +210,7 @@ class FunctionReplayer:
                 return mask(lock.classes, why or "held")
         return ClassKeys(self.node.vault.class_key(tenant) or b"", seeds=seeds, parts=released.parts)
 
-    async def _mask_for_caller(self, tenant: str, locks: list[KeyScope]) -> str:
+    async def mask_for_caller(self, tenant: str, locks: list[KeyScope]) -> str:
         """Return the mask for all values, or "" if the caller may see every data class that the function has read."""
         wanted = _classified(locks)
         released = await classified_data(self._leader.state).release_keys(self._leader, tenant, wanted, ())
@@ -222,11 +218,20 @@ class FunctionReplayer:
         return mask(merge_classes(*(lock.classes for lock in wanted)), max(withheld)) if withheld else ""
 
 
+async def check_replayable(stored: bytes) -> None:
+    """Raise Conflict if the encoded inputs and history of a function are too large for the leader."""
+    if (size := await offload_if_large(len(stored), partial(full_size, [stored]))) > replayed_bytes_max:
+        raise Conflict(
+            f"the inputs and the history of the function have {size} bytes, but only {replayed_bytes_max} can be "
+            "replayed to query, inspect, fork or migrate it (limit: replayed_bytes_max)"
+        )
+
+
 def _classified(locks: list[KeyScope]) -> list[KeyScope]:
     return [lock for lock in locks if lock.classes]
 
 
-def _request(
+def replay_request(
     id: str, payload: bytes, packages: Mapping[str, PackageDescription], stored: bytes, keys: ClassKeys | None
 ) -> tuple[str, str, str, Any]:
     """Return the package, step and name of a definition's function, and the request for its replay."""

@@ -57,7 +57,7 @@ class KeyAddressedParameters(dict[str, str]):
 
     async def resolve(self, node: ApiDependencies, caller: Caller, route: RouteSpec) -> None:
         """Look the execution up, unless it has been found already. An open stream thus stays with its execution."""
-        signal = self["name"] if route.path.endswith("/signals/{name}") else ""
+        signal = self["name"] if route.path.endswith(("/signals/{name}", "/updates/{name}")) else ""
         if not self.is_resolved and (id := await find_by_address(node, caller, self.address, signal=signal)):
             self["id"], self.is_resolved = id, True
 

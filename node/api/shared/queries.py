@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from node.api.shared.updates import UpdateView, get_update, send_update
 from node.authorization.caller import current_caller
 from node.authorization.permissions import Permission
 from node.authorization.tenants import own_tenant
@@ -241,6 +242,49 @@ class SendSignalByKey(SendSignalToStep, frozen=True, tag=510):
             at=self.at,
             by_key=True,
         )
+
+
+class SendUpdate(Mutation[UpdateView], frozen=True, tag=740):
+    """Runs an update once for its `key`, and waits for the reply for up to `wait_s`, but only for a few seconds.
+
+    With `follows`, an execution that has restarted stands for its successor.
+    """
+
+    allowed_callers = "any node"
+    is_remembered = False
+    execution_id: str
+    name: str
+    payload: BigValue
+    key: OnceKey
+    digest: str = ""  # See `signal_digest`.
+    wait_s: float = 0.0
+    follows: bool = False
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> UpdateView:
+        return await send_update(
+            leader,
+            self.execution_id,
+            self.name,
+            self.payload,
+            self.key,
+            self.digest,
+            self.wait_s,
+            follows=self.follows,
+        )
+
+
+class GetUpdate(Query[UpdateView], frozen=True):
+    """Waits for the reply to an earlier update, like `SendUpdate`. Raises NotFound."""
+
+    method = "engine.update"
+    allowed_callers = "any node"
+    execution_id: str
+    name: str
+    key: str
+    wait_s: float = 0.0
+
+    async def execute(self, leader: Coordinator) -> UpdateView:
+        return await get_update(leader, self.execution_id, self.name, self.key, self.wait_s)
 
 
 class GetDeclaredTypes(Query[str], frozen=True):

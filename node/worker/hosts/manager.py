@@ -120,6 +120,10 @@ class HostManager:
         """Replay a function in the host that its step would use. See thaiyyal/workflows/inspection.py."""
         return await self._ask_function(pin, tenant, workflow, step, "replay", *arguments)
 
+    async def query(self, pin: str, tenant: str, workflow: str, step: str, *arguments: Any) -> Any:
+        """Ask a copy of a function for its state. See thaiyyal/workflows/handlers/queries.py."""
+        return await self._ask_function(pin, tenant, workflow, step, "query", *arguments)
+
     async def check_types(self, pin: str, tenant: str, workflow: str, subject: object, value: Any) -> Any:
         """Convert a signal, a result or inputs in the host of a function. See thaiyyal/workflows/values/arrivals.py."""
         return await self._ask_function(

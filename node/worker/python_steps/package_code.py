@@ -163,13 +163,15 @@ class PackageCode:
             else:  # A suspended function has its own context variables, and needs only the events.
                 for event in request["events"]:
                     event[3] = to_plain(event[3])
+                for message in request.get("messages", ()):
+                    message[3] = to_plain(message[3])
                 response = self._turns.handle(declared[name], request, log)
         except (Exception, SystemExit) as error:
             raise to_step_failure(error) from error
         if self._sweep is None:
             self._discard_idle()
         origin = f"workflow {name}"
-        if "calls" not in response or "generated" in response:
+        if "calls" not in response or "generated" in response or "replies" in response:
             return from_result(response, origin)
         for call in response["calls"]:  # Only the arguments are values of the function.
             call[1] = from_result(dict(call[1]), origin)

@@ -54,9 +54,11 @@ def _input_shapes(declared: DeclaredWorkflow) -> _InputShapes:
 def _signal_shapes(declared: DeclaredWorkflow, name: str | None) -> list[Shape]:
     """Return the types with which the function may read a signal. For None, the name is none of the constant ones."""
     sites = call_sites_of(declared).signals
-    is_callback = any(name == type_name(each.id) for each in call_sites_of(declared).all)
+    is_exclusive = name in call_sites_of(declared).handlers or any(
+        name == type_name(each.id) for each in call_sites_of(declared).all
+    )
     return [
-        shape_of(each.hint) for each in sites if each.name == name or (each.name is None and not is_callback)
+        shape_of(each.hint) for each in sites if each.name == name or (each.name is None and not is_exclusive)
     ]
 
 
@@ -76,6 +78,15 @@ def declared_types(declared: DeclaredWorkflow) -> Json:
         "start": shapes.start and writer.schema([shapes.start]),
         "signals": {name: each for name, each in signals.items() if each or others},
         "other_signals": others,
+        "handlers": {
+            name: {
+                "kind": each.kind,
+                "description": each.description,
+                "parameter": each.parameter,
+                "result": writer.schema([shape_of(hints_of(each.signature)["return"])]),
+            }
+            for name, each in call_sites_of(declared).handlers.items()
+        },
         "$defs": writer.definitions,
         "python": _annotations(declared),
     }

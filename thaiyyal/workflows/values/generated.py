@@ -43,9 +43,9 @@ class GeneratedValues:
             else:
                 self._recorded[each["key"]] = each["fields"]
 
-    def mark(self, key: str) -> None:
-        """Record that something applies from the current event on."""
-        self._marks[key] = at = self._received()
+    def mark(self, key: str, at: int) -> None:
+        """Record that something applies once the function has received this number of events."""
+        self._marks[key] = at
         self.new.append([{"key": key, "at": at}, at])
 
     def marked_at(self, key: str) -> float:

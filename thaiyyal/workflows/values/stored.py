@@ -27,7 +27,7 @@ _SMALL: Final = 1000
 _DEPTH_MAX: Final = 240  # The engine allows 250 levels, and a turn adds a few.
 
 
-def stored_copy(value: Any, what: str) -> Any:
+def stored_copy(value: Any, what: str, bytes_max: int = bytes_max) -> Any:
     """Return the value as the engine stores it, or raise `StepFailed`."""
     if type(value) is dict and len(value) < _SMALL and _are_simple(value):
         return dict(value)

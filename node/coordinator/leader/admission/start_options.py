@@ -107,7 +107,9 @@ class StartOptionResolver:
         key = (request.tenant, request.workflow_id or "", options.business_key)
         live = self._state().business_keys.users(key)
         plans = dict.fromkeys([plan, *[x.plan for x in live]])
-        readers = self._signal_steps.readers(plans, signal.name, required=plan if signal.starts else b"")
+        readers = self._signal_steps.readers(
+            plans, signal.name, required=plan if signal.starts else b"", is_update=signal.is_update
+        )
         by = request.by.subject if request.by is not None else ""
         earlier = first_receiver(self._state(), key, signal.key)[1]
         is_classified = request.marks is not None or any(x.key_rows for x in live)

@@ -158,8 +158,12 @@ class TypeChecks:
             problem = Problem(found[0], f"{found[0]}: {_reason(found[1], is_encrypted)}")
         else:
             return
-        text = f"signal {name} was not accepted: {problem.message}"
-        raise RequestInvalid(text, code="signal_invalid", status=422, problems=[problem])
+        kind = types.handlers[name].kind if name in types.handlers else "signal"
+        text, code = (
+            f"{kind} {name} was not accepted: {problem.message}",
+            "signal_invalid" if kind == "signal" else "payload_invalid",
+        )
+        raise RequestInvalid(text, code=code, status=422, problems=[problem])
 
     async def _plaintext(
         self, tenant: str, value: bytes, new_key: NewDataKey | None, reads_files: bool

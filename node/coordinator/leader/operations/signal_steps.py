@@ -18,6 +18,7 @@ from node.coordinator.state.executions.execution import Attempt, Execution
 from node.coordinator.state.executions.program import Program
 from node.errors import RequestInvalid
 from node.language.messages import ControlPlan
+from node.language.v2.steps.code import UPDATE
 
 cached_definitions_max: Final = 10_000
 """Maximum number of definitions whose expected signals are cached, at a few hundred bytes each."""
@@ -53,13 +54,16 @@ class SignalSteps:
         )
 
     def readers(
-        self, plans: Collection[bytes], name: str, *, required: bytes = b""
+        self, plans: Collection[bytes], name: str, *, required: bytes = b"", is_update: bool = False
     ) -> dict[bytes, list[int]]:
         """Return the segments of each plan that could wait for a signal by key.
 
         Raises RequestInvalid for an approval, or if the `required` plan (by default, every plan) never waits for it.
         """
-        steps = {plan: self.awaited(plan) or () for plan in plans}
+        steps = {
+            plan: [each for each in self.awaited(plan) or () if (each.type == UPDATE) == is_update]
+            for plan in plans
+        }
         if any(
             each.type == APPROVAL and each.may_wait_for(name) for found in steps.values() for each in found
         ):
@@ -70,6 +74,9 @@ class SignalSteps:
             known = {
                 each.display_name() for each in steps[required or next(iter(steps))] if each.type != APPROVAL
             }
+            if is_update:
+                text = f"the workflow has no update {name}; it has {format_names(sorted(known)) or 'none'}"
+                raise RequestInvalid(text, code="handler_unknown")
             others = (
                 f"it waits for {format_names(sorted(known))}" if known else "it has no `wait_signal` step"
             )

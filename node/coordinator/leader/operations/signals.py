@@ -63,6 +63,7 @@ from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import times_migrated
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
+from node.language.v2.steps.code import SIGNAL, UPDATE
 
 TRIES_MAX: Final = 20
 """Maximum number of tries for a signal whose execution keeps advancing before the signal is applied."""
@@ -139,7 +140,7 @@ class SignalHandler:
                 return repeated
             x = self._executions.live(id)
             if x is not None and key is not None and key in (known := x.signal_ids or {}):
-                self._check_repetition(x, known[key], digest)
+                self.check_repetition(x, known[key], digest)
                 return self._view_with_signal(x, name)
             try:
                 if x is None:
@@ -165,7 +166,7 @@ class SignalHandler:
             return self._view_with_signal(x, name)
         raise refusal
 
-    def _check_repetition(self, x: Execution, earlier: str | None, digest: str) -> None:
+    def check_repetition(self, x: Execution, earlier: str | None, digest: str) -> None:
         """Raise RequestInvalid if a signal differs from the earlier one with the same idempotency key."""
         stored = self._signal_cipher.stored_digest(x.tenant, digest, earlier, is_classified=bool(x.key_rows))
         if (refused := reused_signal_key(earlier, stored)) is not None:
@@ -179,7 +180,7 @@ class SignalHandler:
         first, earlier = first_receiver(self._replica.state, business_key_of(x), key)
         if not first:
             return None
-        self._check_repetition(x, earlier, digest)
+        self.check_repetition(x, earlier, digest)
         try:
             view = await self._executions.view_by_id(first)
         except NotFound:  # It is no longer retained.
@@ -189,13 +190,16 @@ class SignalHandler:
     def _view_with_signal(self, x: Execution, name: str) -> ExecutionView:
         """Return the execution's view, including whether the signal was delivered or is buffered."""
         waits = sorted(awaited_now(x))[:names_shown_max]
-        return replace(self._executions.view(x), signal=SignalView(name not in (x.signals or {}), waits))
+        is_taken = name not in (x.signals or {})
+        if x.mailbox is not None and any(each.name == name for each in x.mailbox.waiting):
+            is_taken = name not in x.mailbox.blocked
+        return replace(self._executions.view(x), signal=SignalView(is_taken, waits))
 
     async def _send_to_ended(self, id: str, key: str | None, digest: str) -> ExecutionView:
         """Acknowledge a repeated signal that the ended execution had received. Raises Conflict for a new one."""
         x, plan = await self._executions.ended(id)
         if key is not None and key in (known := _received_keys(x)):
-            self._check_repetition(x, known[key], digest)
+            self.check_repetition(x, known[key], digest)
             return replace(
                 view_of(x, plan, nobody_runs, meters=self._executions.meters), signal=SignalView(True, [])
             )
@@ -211,6 +215,11 @@ class SignalHandler:
         program = state.definitions[x.plan].program
         if x.ending:
             raise Conflict(f"execution {x.id} is ending ({x.ending}), and accepts no more signals")
+        if (kind := program.plan.message_handlers.get(name, SIGNAL)) != SIGNAL:
+            text = (
+                f"{name} is not a signal of execution {x.id}; send it with `thaiyyal-node executions {kind}`"
+            )
+            raise RequestInvalid(text, code="signal_unknown")
         if program.function_segment >= 0:
             await self._type_checks.check_signal(x, name, payload)
             _check_not_migrated(x, program)
@@ -390,9 +399,11 @@ def _no_receiver_error(
     else:
         text = f"no step of execution {x.id} ever waits for signal {name}; {text}"
         code, status = "signal_unknown", 422
-    coming = {each.display_name() for each in awaited if may_still_wait(x, program, each.segment)} - set(
-        waits
-    )
+    coming = {
+        each.display_name()
+        for each in awaited
+        if each.type != UPDATE and may_still_wait(x, program, each.segment)
+    } - set(waits)
     if coming:
         text += f", and may later wait for {format_names(sorted(coming))}"
     return RequestInvalid(text, code=code, status=status)

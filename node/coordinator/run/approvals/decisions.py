@@ -29,6 +29,7 @@ from node.language.messages import ApproverRequirements
 from node.language.v2.shapes import has_template
 from node.language.v2.steps.approval_decisions import CLAIMED_BY, signal_name
 from node.language.v2.steps.approval_forms import ApprovalSpec, approval_spec_of
+from node.language.v2.steps.code import UPDATE
 from node.values.references import fields_of, object_of
 
 APPROVAL: Final = "approval"
@@ -94,7 +95,10 @@ def signal_steps_in(program: Program, payload: bytes) -> tuple[SignalStep, ...] 
             if id not in data:
                 return None
             signal_step = _signal_step(segment.index, id, type, data[id])
-            found.append(signal_step._replace(deciders=plan.deciders.get(step)))
+            is_update = plan.message_handlers.get(signal_step.name or "") == UPDATE
+            found.append(
+                signal_step._replace(deciders=plan.deciders.get(step), type=UPDATE if is_update else type)
+            )
     return tuple(found)
 
 

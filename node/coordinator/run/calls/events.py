@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.run.calls.abandoned_calls import compensate_abandoned
-from node.coordinator.run.calls.history_size import exceeded_size
+from node.coordinator.run.calls.history_size import exceeded_size, history_bytes_max, inline_size
+from node.coordinator.run.calls.mailbox import add_message
 from node.coordinator.run.encoded_values import NIL, truncate_error, with_error_fields
 from node.coordinator.run.interventions.operator_actions import resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import make_ready
@@ -13,6 +14,7 @@ from node.coordinator.run.lifecycle.termination import end_execution
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.call_history import NEVER, CallEvent, CallHistory, EventKind
 from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope, Stage
+from node.coordinator.state.executions.mailbox import Message
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import partial_body_bytes
 from node.coordinator.state.state import State
@@ -107,8 +109,9 @@ def add_event(
 def continue_function(
     t: Transition, x: Execution, program: Program, history: CallHistory, attempt: Attempt
 ) -> None:
-    """Give a waiting function a turn if it has new events. An ended one gets its last turn when no call is running."""
-    if history.running if history.outcome else history.received == len(history.events):
+    """Give a waiting function a turn if it has events or messages. An ended one gets its last when no call runs."""
+    is_idle = history.received == len(history.events) and not (x.mailbox is not None and x.mailbox.is_due)
+    if history.running if history.outcome else is_idle:
         return
     if history.outcome == "cancelled":
         error = StepError("cancelled", history.cancellation or "cancelled", None, retryable=False)
@@ -117,6 +120,43 @@ def continue_function(
     if t.now - attempt.since > _SESSION_IDLE_S:  # The function has been discarded, so do not look for it.
         set_session(t, x, history, None)
     make_ready(t, x, program, x, attempt)
+
+
+def post_message(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    message: Message,
+    payload: bytes,
+    *,
+    is_oldest: bool = False,
+) -> None:
+    """Queue an update or a signal for its handler, and give the function a turn if that can start."""
+    add_message(t, x, message, payload, is_oldest=is_oldest)
+    offer_messages(t, x, program)
+
+
+def offer_messages(t: Transition, x: Execution, program: Program) -> None:
+    """Give a waiting function a turn if it can take a message."""
+    history, attempt = x.calls, x.attempts.get(program.function_segment)
+    if history is not None and attempt is not None and attempt.stage == Stage.LOOP and x.failed is None:
+        continue_function(t, x, program, history, attempt)
+
+
+def message_refusal(state: State, x: Execution, payload: bytes) -> str:
+    """Return why the history has no space for another message, or "". Its function can still restart or end."""
+    box, history = x.mailbox, x.calls
+    if box is None or history is None:
+        return ""
+    limit, bytes_max = f"{calls_max(state)} updates and signals", state.limits.loop_results_bytes_max * 3 // 4
+    if box.taken + len(box.waiting) < calls_max(state):
+        limit, size = f"{bytes_max} bytes", box.reply_bytes + len(payload)
+        is_small = size + history.size < bytes_max
+        if is_small or (
+            size + inline_size(history) < bytes_max and history.size < history_bytes_max(state) * 3 // 4
+        ):
+            return ""
+    return f"the history of execution {x.id} is full ({limit}); its function must call ctx.restart()"
 
 
 def set_session(t: Transition, x: Execution, history: CallHistory, session: bytes | None) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from node.coordinator.run.calls.mailbox import add_message, align_mailbox
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.call_history import NEVER, Call, CallHistory, EventKind
 from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.mailbox import Message
 from node.coordinator.state.executions.program import Program
 from node.schema.feature_levels import LEVEL_0_24
 from node.values.references import full_size
@@ -16,6 +18,8 @@ def begin_function(t: Transition, x: Execution, program: Program) -> None:
     """Create the history when the `code` step is reached, or rewind it if the execution is retried or forked."""
     if x.calls is None:
         x.calls = CallHistory(x.id, t.now)
+        if program.plan.message_handlers or x.mailbox is not None:
+            align_mailbox(t, x, program)
         return
     before, x.calls = x.calls, rewound(x.calls, program, retry_point(x.calls))
     if t.state.level >= LEVEL_0_24:
@@ -26,6 +30,10 @@ def begin_function(t: Transition, x: Execution, program: Program) -> None:
         ended = {event.call for event in x.calls.events}
         x.calls.signals = {number: signal for number, signal in before.signals.items() if number in ended}
     t.count_bytes(x, sum(map(len, x.calls.values())) - sum(map(len, before.values())))
+    for event in reversed(before.events[max(retry_point(before), 0) :]):
+        if event.message is not None and not event.message[1]:  # The function takes the signal again.
+            add_message(t, x, Message(event.message[0], event.at), event.value, is_oldest=True)
+    align_mailbox(t, x, program)
 
 
 def rewound(
@@ -116,5 +124,11 @@ def why_not_rewound(history: CallHistory, program: Program) -> str:
             return (
                 f"the function called {call.step} ({call.location}) after it had failed or was cancelled, and a retry "
                 "could repeat that call; fork the execution at an earlier call, or start a new one"
+            )
+    for event in history.events[max(point, 0) :]:
+        if event.message is not None and event.message[1]:
+            return (
+                f"the function accepted the update {event.message[0]} after the point from which a retry would "
+                "continue, and its caller may have the reply; fork the execution, or start a new one"
             )
     return ""

@@ -14,6 +14,7 @@ from node.coordinator.run.calls.events import (
     set_session,
 )
 from node.coordinator.run.calls.history_size import exceeded_size
+from node.coordinator.run.calls.mailbox import apply_messages, mailbox_problem
 from node.coordinator.run.calls.turn_inputs import is_write
 from node.coordinator.run.lifecycle.activation import make_ready, open_segment
 from node.coordinator.run.lifecycle.leftovers import record_cut_offs
@@ -57,7 +58,13 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
         return "the runner reported a turn for a step that is not a function, or a loop for a function"
     if spawn.carry is None:
         return "the runner could not replay the function" if history.session is None else None
-    has_work = history.running or history.to_reopen or turn.received < len(history.events)
+    events = len(history.events)
+    if turn.messages or turn.replies or turn.blocked:
+        if mailbox_problem(x, program, history, turn):
+            return _MISMATCH
+        events += sum([at != NEVER for _, at in turn.messages])
+    has_work = history.running or history.to_reopen or turn.received < events
+    has_work = has_work or (x.mailbox is not None and bool(turn.replies or not turn.outcome))
     for step, line, _ in turn.calls:
         if step not in program.call_segments or len(line) > _LOCATION_CHARS_MAX:
             return _MISMATCH
@@ -77,8 +84,8 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
         if not 0 <= first < number or not 0 <= number - len(history.calls) < len(turn.calls):
             return _MISMATCH
     if (
-        len(turn.calls) + len(turn.generated) != len(spawn.items)
-        or not max(history.received, 0) <= turn.received <= len(history.events)
+        len(turn.calls) + len(turn.generated) + len(turn.replies) != len(spawn.items)
+        or not max(history.received, 0) <= turn.received <= events
         or turn.outcome not in ("", "completed", "failed", "cancelled")
         or len(turn.cut_offs) > _CUT_OFFS_MAX
     ):
@@ -102,6 +109,10 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
     attempt.stage, attempt.since = Stage.LOOP, t.now
     if t.state.level >= LEVEL_0_24:
         history.python = turn.python
+    if x.mailbox is not None:
+        apply_messages(t, x, history, spawn, turn)
+        if turn.is_discarded:
+            set_session(t, x, history, None)
     first = len(history.calls)
     for index, after in enumerate(turn.generated, len(turn.calls)):
         item = spawn.items[index]

@@ -14,6 +14,7 @@ from node.coordinator.run.approvals.approval_quorum import (
 )
 from node.coordinator.run.approvals.approval_requests import remind
 from node.coordinator.run.approvals.decisions import may_still_wait, waiting_attempt_key, waiting_for
+from node.coordinator.run.calls.events import message_refusal
 from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.run.interventions.operator_actions import return_undispatched
 from node.coordinator.run.lifecycle.activation import grant_write
@@ -342,6 +343,8 @@ class Signal(Command, frozen=True, tag=8):
             return CommandRefused("payload_unknown", missing)
         if self.key is not None and x.signal_ids is not None and self.key in x.signal_ids:
             return reused_signal_key(x.signal_ids[self.key], self.digest)
+        if x.mailbox is not None and (update := x.mailbox.updates.get(self.key or "")) is not None:
+            return reused_signal_key(update.digest, self.digest)
         if self.migrations != times_migrated(x):
             return CommandRefused(
                 "conflict", f"execution {x.id} was migrated in the meantime; send the signal again"
@@ -358,6 +361,8 @@ class Signal(Command, frozen=True, tag=8):
                 text = f"execution {x.id} has {stored_bytes} bytes of unread signals"
                 return CommandRefused("overloaded", text, limit="signal_bytes_max")
         program = t.state.definitions[x.plan].program
+        if self.name in program.plan.message_handlers and (full := message_refusal(t.state, x, self.payload)):
+            return CommandRefused("overloaded", full, limit="journal_max")
         to = self._target(x)
         if to is None and not _is_awaited(x, program, self):
             return CommandRefused(
@@ -387,6 +392,19 @@ class SignalByKey(Signal, frozen=True, tag=510):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("signalExecution", self.id, self.name)
+
+
+class PostUpdate(SignalByKey, frozen=True, tag=740):
+    """Queue an update for its handler. It is a signal whose name belongs to an update, and which has a `key`."""
+
+    feature_level = LEVEL_0_24
+
+    def apply(self, t: Transition) -> CommandResponse:
+        x = t.state.executions.get(self.id)
+        return SignalByKey.apply(self, t) if x and x.business_key else Signal(*astuple(self)).apply(t)
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("updateExecution", self.id, self.name)
 
 
 def _vote_refusal(

@@ -308,7 +308,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
     def audit_outcome(self, execution_id: str) -> AuditDescription:
         """Describe an accepted start with options, which may have reached an existing execution."""
         if self.options is not None and self.options.signal is not None and execution_id != self.id:
-            return AuditDescription("signalExecution", execution_id, self.options.signal.name)
+            operation = "updateExecution" if self.options.signal.is_update else "signalExecution"
+            return AuditDescription(operation, execution_id, self.options.signal.name)
         return self.audit_description()._replace(target=execution_id)
 
     def audit_description(self) -> AuditDescription:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from node.coordinator.run.approvals.approval_requests import archive_approval
+from node.coordinator.run.calls.mailbox import drop_waiting_updates
 from node.coordinator.run.encoded_values import NIL
 from node.coordinator.run.extension_points import EndObserver, StartAdmission
 from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, take_dead_letter, unpark
@@ -194,6 +195,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     x.status = status
     x.finished_at = t.now
     x.ending = ""
+    if x.mailbox is not None:
+        drop_waiting_updates(t, x, x.mailbox)
     if x.signals or x.calls is not None:
         record_unread_signals(t, x)
     x.journal.append(JournalEntry(EntryKind.FINISHED, t.now, error=x.error, text=status))
@@ -240,6 +243,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         x.shared = x.shared if may_be_reopened else None
         x.kept = x.inherited = None
         x.signals = None
+        if x.mailbox is not None:
+            x.mailbox.waiting = []
         x.signal_ids = None
     x.scopes = None
     t.fx.finished.append(FinishedExecution(x, definition))

@@ -7,6 +7,7 @@ from typing import Any, Final
 from node.coordinator.run.approvals.approval_quorum import count_buffered, count_decision, encode_votes
 from node.coordinator.run.approvals.approval_requests import open_approval
 from node.coordinator.run.approvals.decisions import APPROVAL, waiting_for
+from node.coordinator.run.calls.events import post_message
 from node.coordinator.run.encoded_values import NIL, RECEIVED, WAIT_MAX_S
 from node.coordinator.run.interventions.fork_state import remaining_wait, resume_saved_loop
 from node.coordinator.run.interventions.operator_actions import supply_finding
@@ -37,6 +38,7 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.approval_request import DECIDED, TIMED_OUT
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.mailbox import Mailbox, Message, Update
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
 from node.coordinator.state.flow_control.keyed_state import Key, KeyedLimitExceeded, owned_key, shared_key
@@ -44,6 +46,7 @@ from node.coordinator.state.old_levels import level_1, level_19
 from node.language import codec
 from node.language.durations import format_duration
 from node.language.messages import ControlPlan, StepError, Wait
+from node.language.v2.steps.code import SIGNAL, UPDATE
 from node.language.v2.steps.tags import SET_TAGS, tags_max, why_tags_invalid
 
 _FOUND: Final = b"\x82\xa5found\xc3\xa5value"
@@ -242,7 +245,13 @@ def accept_signal(
     by: str,
     to: tuple[Scope, Attempt] | None = None,
 ) -> None:
-    """Record a new signal with its idempotency key and its sender, and deliver it."""
+    """Record a new signal with its idempotency key and its sender, and deliver it. It can be an update."""
+    if program.plan.message_handlers.get(name) == UPDATE:
+        box = x.mailbox = x.mailbox or Mailbox()
+        if key and key not in box.updates:
+            box.updates[key] = Update(name, digest)
+            post_message(t, x, program, Message(name, t.now, key, by), payload)
+        return
     if key is not None:
         x.signal_ids = x.signal_ids or {}
         x.signal_ids[key] = digest or None
@@ -266,6 +275,9 @@ def deliver_signal(
     is_oldest: bool = False,
 ) -> None:
     """Deliver a signal to `to`, or to the first attempt that waits for `name`. Buffer it if none does."""
+    if program.plan.message_handlers.get(name) == SIGNAL:
+        post_message(t, x, program, Message(name, t.now), payload, is_oldest=is_oldest)
+        return
     receiver = to or next(waiting_for(x, name), None)
     if receiver is not None:
         scope, attempt = receiver

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from node.coordinator.run.calls.mailbox import passed_on
 from node.coordinator.run.calls.turn_inputs import has_written
 from node.coordinator.run.extension_points import RestartRouter
 from node.coordinator.run.lifecycle.activation import accept
@@ -72,6 +73,7 @@ def _accept_successor(t: Transition, x: Execution, program: Program) -> Executio
     successor.saga.restarted_from, successor.business_key = x.id, x.business_key
     t.state.business_keys.add(successor)
     successor.started_by, successor.by_admin, successor.ancestors = x.started_by, x.by_admin, x.ancestors
+    successor.mailbox = passed_on(x.mailbox)
     successor.has_written = t.state.level >= LEVEL_0_24 and has_written(x, program)
     successor.skips_failure_handler = x.skips_failure_handler
     successor.label, successor.draw, successor.paused = x.label, x.draw, x.paused

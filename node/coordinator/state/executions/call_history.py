@@ -6,7 +6,7 @@ rebuild its state. Field order is the on-disk format.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from typing import Final
 
@@ -28,6 +28,7 @@ class EventKind(IntEnum):
     FAILURE = 1  # The value is that of an error port.
     STOPPED = 2  # The call was cancelled, and has ended without a result.
     CANCELLATION = 3  # The execution is cancelled. The event belongs to no call.
+    MESSAGE = 4  # A handler starts with an update or a signal. The event belongs to no call.
 
 
 class Call(Struct, array_like=True, gc=False):
@@ -53,6 +54,11 @@ class CallEvent(Struct, array_like=True, frozen=True, gc=False):
     call: int
     at: float
     value: bytes = _NIL
+    message: tuple[str, str] | None = None  # the name, and the idempotency key of an update; from level 21 on
+
+    def encoded(self) -> bytes:
+        """Return the event as a turn receives it."""
+        return b"\x94" + _encode((self.kind, self.message or self.call, self.at))[1:] + self.value
 
 
 class GeneratedValues(Struct, array_like=True, frozen=True, gc=False):
@@ -102,10 +108,12 @@ class CallHistory(Struct, array_like=True):
         if self.session is not None:
             yield self.session
 
-    def turn_input(self, expected: CallEvent | None = None, on_bug: str = "") -> bytes:
+    def turn_input(
+        self, expected: CallEvent | None = None, on_bug: str = "", messages: Sequence[bytes] = ()
+    ) -> bytes:
         """Return the `resume` value of the next turn. Without a session, it has the whole history for a replay.
 
-        `expected` is an event that is not committed yet.
+        `expected` is an event that is not committed yet, and `messages` are the encoded messages that are waiting.
         """
         first, calls, retried = max(self.received, 0), [], []
         if self.session is None:
@@ -120,12 +128,13 @@ class CallHistory(Struct, array_like=True):
             ]
         events = []
         for each in self.events[first:] if expected is None else (*self.events[first:], expected):
-            events.append(b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value)
+            events.append(each.encoded())
         later = (
             (self.python, on_bug, *retried) if on_bug or self.python or retried else ()
         )  # 0.23.0 takes 4 facts.
         facts = _encode((self.seed, self.started_at, self.received, self.outcome, *later))
         parts = (self.session or _NIL) + facts + array_of(calls) + array_of(events)
-        if self.session is None and self.generated:
-            return b"\x95" + parts + array_of([each.item for each in self.generated])
+        generated = [each.item for each in self.generated] if self.session is None and self.generated else []
+        if generated or messages:
+            return b"\x96" + parts + array_of(generated) + array_of(list(messages))
         return b"\x94" + parts

@@ -15,9 +15,10 @@ from msgspec import Struct
 
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.executions.approval_request import ApprovalRequest
-from node.coordinator.state.executions.call_history import CallHistory
+from node.coordinator.state.executions.call_history import CallEvent, CallHistory
 from node.coordinator.state.executions.deadletters import AttemptFailure
 from node.coordinator.state.executions.journal import JournalEntry, Waits
+from node.coordinator.state.executions.mailbox import Mailbox
 from node.coordinator.state.executions.retry_state import RetryState
 from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
@@ -427,9 +428,18 @@ class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     skips_failure_handler: bool = False  # it is, or descends from, a failure handler or a test run
     start_tags: dict[str, str] | None = None  # its tags before a step first changed them
     calls: CallHistory | None = None  # None until a `code` step is reached
-    has_written: bool = (
-        False  # Its function, or one that it continues, has something to lose; from level 21 on
-    )
+    # The next two exist since feature level 21.
+    has_written: bool = False  # Its function, or one that it continues, has something to lose.
+    mailbox: Mailbox | None = None  # None unless its function has update or signal handlers
+
+    def received_events(self) -> list[CallEvent]:
+        """Return the events that its function has received. The turn that returns a result is not recorded."""
+        assert self.calls is not None
+        return (
+            self.calls.events
+            if self.status == "completed"
+            else self.calls.events[: max(self.calls.received, 0)]
+        )
 
 
 Scope = Execution | LoopBody

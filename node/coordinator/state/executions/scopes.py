@@ -148,8 +148,10 @@ def size_of(program: Program, attempt: Attempt) -> ResourceSize | None:
 
 
 def has_next_step(execution: Execution) -> bool:
-    """Return whether the execution has a queued task, a running task, a timer or a declared wait."""
-    return execution.active > 0 or (execution.parked > 0 and not execution.ending)
+    """Return whether the execution has a queued task, a running task, a timer, a declared wait or a handler."""
+    if execution.active > 0 or execution.ending:
+        return execution.active > 0
+    return execution.parked > 0 or (execution.mailbox is not None and bool(execution.attempts))
 
 
 def values_of(execution: Execution) -> Iterator[bytes]:
@@ -169,6 +171,8 @@ def values_of(execution: Execution) -> Iterator[bytes]:
         yield from execution.pending_start.batch
     if execution.calls is not None:
         yield from execution.calls.values()
+    if execution.mailbox is not None:
+        yield from execution.mailbox.values()
     if execution.retry_state is not None:
         yield from (value for _, value in execution.retry_state.results())
 
@@ -198,6 +202,7 @@ def held_bytes(execution: Execution) -> int:
     total += sum(map(len, execution.saga.values())) if execution.saga is not None else 0
     total += sum(map(len, execution.pending_start.batch)) if execution.pending_start is not None else 0
     total += sum(map(len, execution.calls.values())) if execution.calls is not None else 0
+    total += sum(map(len, execution.mailbox.values())) if execution.mailbox is not None else 0
     for scope in scopes_of(execution):
         total += sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))
         for attempt in scope.attempts.values():

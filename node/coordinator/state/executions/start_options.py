@@ -21,6 +21,7 @@ class KeyedSignal(Struct, frozen=True, array_like=True):
     row: bytes = b""  # The key row of the execution for which the payload was encrypted, if it is classified.
     readers: dict[bytes, list[int]] = {}  # From the leader: the segments that could wait for it, by plan.
     digest: str = ""  # See `Signal.digest`.
+    is_update: bool = False  # Since feature level 21.
 
 
 class StartOptions(Struct, frozen=True, array_like=True):

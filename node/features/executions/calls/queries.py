@@ -98,7 +98,7 @@ class ListCalls(Query[CallPage], frozen=True):
             started_at=history.started_at if cause is None else cause.at,
             finished_at=finished_at,
             after_event=call.after,
-            after_call=None if cause is None or cause.kind == EventKind.CANCELLATION else cause.call,
+            after_call=None if cause is None or cause.call == NEVER else cause.call,
             end_event=end_event,
             arguments=call.item if self.values else None,
             result=result if self.values else None,

@@ -11,6 +11,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from node.coordinator.run.calls.events import offer_messages
+from node.coordinator.run.calls.mailbox import align_mailbox
 from node.coordinator.run.extension_points import report_biased_outcome
 from node.coordinator.run.interventions.operator_actions import pause_ready_attempts, resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import make_ready, open_segment
@@ -134,6 +136,10 @@ def move_execution(
     if lifted:  # Do this before any dispatch, and before another execution takes their capacity.
         restore_breakpoints(t, x, versions, lifted)
         resume_after_migration(t, x)
+    if x.calls is not None and not (x.status or x.ending):
+        align_mailbox(t, x, versions.new.program)
+        if x.mailbox is not None:
+            offer_messages(t, x, versions.new.program)
     t.settle_slots()
     for key in sorted(freed):
         admit_waiters(t, key)

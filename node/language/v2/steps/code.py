@@ -45,6 +45,10 @@ class _Response(msgspec.Struct):
     cut_offs: list[tuple[str, str, str, _Count]] = []
     python: Annotated[str, msgspec.Meta(max_length=8)] = ""
     repeats: list[tuple[_Count, _Count]] = []
+    messages: list[tuple[str, _Count]] = []
+    replies: list[tuple[str, str, Any]] = []
+    blocked: list[str] = []
+    is_discarded: bool = False
     policies: list[tuple[_Count, Annotated[str, msgspec.Meta(max_length=computed_policies.chars_max)]]] = []
 
 
@@ -107,11 +111,14 @@ def turn_request(
     step: Step, execution_id: str, inputs: Mapping[str, Value], turn_input: Value
 ) -> dict[str, Value]:
     """Build the request of a turn of a `code` step from the decoded and decrypted `CallHistory.turn_input`."""
-    session, (seed, started_at, received, outcome, *later), calls, events, *generated = turn_input
+    session, (seed, started_at, received, outcome, *later), calls, events, *more = turn_input
+    generated, messages = more or ([], [])
     python, on_bug, *retried = later or ["", ""]
     if type(session) is list:  # The runner has added the function's credentials.
         session = session[0]
     request = {"execution_id": execution_id, "session": session, "events": events, "on_bug": on_bug}
+    if messages:
+        request["messages"] = messages
     if session is None:
         request |= {
             "version": function_version(step),
@@ -123,7 +130,7 @@ def turn_request(
             "has_ended": bool(outcome),
             "python": python,
             "retried": retried,
-            "generated": [item["item"] for items in generated for item in items],
+            "generated": [item["item"] for item in generated],
             "calls": [
                 [name, item["item"], location, is_cancelled] for name, item, location, is_cancelled in calls
             ],
@@ -132,7 +139,7 @@ def turn_request(
 
 
 def spawn_of_turn(step: int, response: Mapping[str, Any], data: Mapping[str, Mapping[str, Any]]) -> Spawn:
-    """Convert the response to a turn. Calls and generated values become loop items, and the session becomes `carry`.
+    """Convert the response to a turn. Its values become loop items, and the session becomes `carry`.
 
     `data` is `Plan.written_data`. Raises `StepFailed` if the response is malformed or does not match it.
     """
@@ -143,6 +150,7 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], data: Mapping[str, Map
         first, session = float(found.first_call), codec.encode(found.session)
         items = [codec.encode({"item": call[1], "index": first + at}) for at, call in enumerate(found.calls)]
         items += [codec.encode({"item": values, "index": 0.0}) for values, _ in found.generated]
+        items += [codec.encode({"item": value, "index": 0.0}) for _, _, value in found.replies]
         policies = [(number, parse_policy(msgspec.json.decode(text))) for number, text in found.policies]
     except (msgspec.DecodeError, codec.CodecError, PolicyInvalid) as error:
         raise StepFailed(
@@ -169,6 +177,10 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], data: Mapping[str, Map
         found.cut_offs,
         python=found.python,
         repeats=found.repeats,
+        messages=found.messages,
+        replies=[(key, status) for key, status, _ in found.replies],
+        blocked=found.blocked,
+        is_discarded=found.is_discarded,
         policies=policies,
     )
     return Spawn(step, items, 0, 0, session, is_bare=True, turn=turn)

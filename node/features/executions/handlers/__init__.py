@@ -1,0 +1,1 @@
+"""Queries and updates, which read and change the state of a running workflow function."""

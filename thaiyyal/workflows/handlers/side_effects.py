@@ -1,0 +1,98 @@
+"""Finds out from the source of a handler which of its statements can change the state of the workflow function."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterable
+from typing import Final
+
+from thaiyyal.workflows.sources import FunctionSource, last_name
+
+HandlerNode = ast.FunctionDef | ast.AsyncFunctionDef
+
+_READERS: Final = (len, isinstance, str, repr, int, float, bool, abs, round, min, max, sum, any, all, sorted)
+_READING_METHODS: Final = frozenset(
+    {"get", "keys", "values", "items", "startswith", "endswith", "lower", "upper", "strip", "join", "now"}
+)
+_CHANGING_METHODS: Final = frozenset(
+    {
+        *(
+            "append",
+            "appendleft",
+            "extend",
+            "insert",
+            "pop",
+            "popleft",
+            "popitem",
+            "remove",
+            "discard",
+            "clear",
+        ),
+        *("sort", "reverse", "add", "update", "setdefault", "put_nowait", "get_nowait", "set", "set_result"),
+    }
+)
+_INERT_STATEMENTS: Final = (
+    *(ast.If, ast.Raise, ast.Return, ast.Assert, ast.Expr, ast.Pass),
+    *(ast.Assign, ast.AnnAssign, ast.Nonlocal),
+)
+
+
+def shared_names(node: ast.AST) -> set[str]:
+    """Return the names that code declares as `nonlocal`."""
+    return {name for each in ast.walk(node) if isinstance(each, ast.Nonlocal) for name in each.names}
+
+
+def inert_lines(source: FunctionSource, handler: HandlerNode) -> tuple[int, int]:
+    """Return the last line up to which a handler is inert, and the first from which it is inert once it has waited.
+
+    *Inert* code certainly changes nothing outside the handler.
+    """
+    shared = shared_names(handler)
+    others = [
+        each for each in handler.body if not all(_is_inert(source, part, shared) for part in ast.walk(each))
+    ]
+    if not others:
+        return handler.end_lineno or 0, 0
+    last = others[-1]
+    only_waits = isinstance(last, ast.Expr) and isinstance(last.value, ast.Await)
+    return others[0].lineno - 1, last.lineno if only_waits else (last.end_lineno or 0) + 1
+
+
+def _is_inert(source: FunctionSource, node: ast.AST, shared: set[str]) -> bool:
+    if isinstance(node, ast.stmt):
+        return isinstance(node, _INERT_STATEMENTS)
+    if isinstance(node, ast.Name | ast.Attribute):
+        return isinstance(node.ctx, ast.Load) or (isinstance(node, ast.Name) and node.id not in shared)
+    if isinstance(node, ast.Call):
+        called = source.resolve(node.func)
+        return (
+            any(called is each for each in _READERS)
+            or (isinstance(called, type) and issubclass(called, Exception))
+            or (isinstance(node.func, ast.Attribute) and node.func.attr in _READING_METHODS)
+        )
+    return not isinstance(node, ast.Await | ast.Subscript)  # Reading a `defaultdict` can add a key.
+
+
+def first_change(handler: HandlerNode) -> ast.expr | None:
+    """Return the first expression that visibly changes a variable or an object of the enclosing function."""
+    shared, nodes = shared_names(handler), [each for part in handler.body for each in ast.walk(part)]
+    own = {each.arg for each in ast.walk(handler) if isinstance(each, ast.arg)} | stored_names(nodes) - shared
+    for node in nodes:
+        if isinstance(node, ast.Name) and node.id in shared and not isinstance(node.ctx, ast.Load):
+            return node
+        changed = None
+        if isinstance(node, ast.Attribute | ast.Subscript) and not isinstance(node.ctx, ast.Load):
+            changed = node
+        elif isinstance(node, ast.Call) and last_name(node.func) in _CHANGING_METHODS:
+            changed = node.func if isinstance(node.func, ast.Attribute) else None
+        root: ast.expr | None = changed
+        while isinstance(root, ast.Attribute | ast.Subscript):
+            root = root.value
+        if isinstance(root, ast.Name) and root.id not in own:
+            return changed
+    return None
+
+
+def stored_names(nodes: Iterable[ast.AST]) -> set[str]:
+    """Return the variables that these nodes assign to."""
+    return {each.id for each in nodes if isinstance(each, ast.Name) and not isinstance(each.ctx, ast.Load)}
