@@ -1,4 +1,4 @@
-"""The `starts` and `cleanup` checks of `doctor`: everything that rejects or delays starts, or blocks a cleanup."""
+"""The `starts`, `cleanup` and `code` checks of `doctor`: everything that blocks starts or running executions."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ _NO_MATCHING_NODE: Final = frozenset(
     {"no_worker", "no_walls", "no_package", "too_big", "no_region", "region_away", "region_drill"}
 )
 """The `queues` check reports these blockers too."""
+_NEEDS_OTHER_CODE: Final = frozenset({"function_bug", "nondeterministic", "restart_not_moved"})
 _ADVICE_NAMES_TENANT: Final = frozenset({"budget", "tenant_quota"})
 _START_OPERATIONS: Final = frozenset(
     {"startExecution", "startExecutions", "startTrial", "startBackfill", "runSchedule"}
@@ -76,4 +77,5 @@ def _finding(blocker: Mapping[str, Any]) -> HealthFinding:
     if tenant not in (None, "default") and blocker["code"] not in _ADVICE_NAMES_TENANT:
         advice = advice.replace("thaiyyal-node ", f"THAIYYAL_TENANT={tenant} thaiyyal-node ")
     check = "cleanup" if blocker["code"].startswith("cleanup_") else _CHECK
+    check = "code" if blocker["code"] in _NEEDS_OTHER_CODE else check
     return HealthFinding(check, verdict, one_line(text), one_line(advice))

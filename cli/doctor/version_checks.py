@@ -1,4 +1,4 @@
-"""The notice about stored workflow versions that would be refused as new definitions."""
+"""The notices about stored workflow versions that would be refused as new definitions, and about unused patches."""
 
 from __future__ import annotations
 
@@ -45,6 +45,10 @@ def findings(problems: VersionProblems | None) -> list[HealthFinding]:
         HealthFinding(_CHECK, "unknown", text, _ADVICE if at == len(texts) else "")
         for at, text in enumerate(texts, 1)
     ]
+    for patch in problems.removable_patches:
+        text = f"{patch.workflow_id}: no running execution needs the old branch of the patch {patch.name!r}"
+        advice = "Remove that `ctx.patched` call and its old branch, and deploy."
+        found.append(HealthFinding("patches", "unknown", one_line(text), advice))
     if problems.unchecked:
         text = f"{problems.unchecked} were not checked in time"
         found.append(

@@ -36,6 +36,11 @@ _MOVABLE_SHOWN: Final = 20
     "--to", default="live", show_default=True, metavar="VERSION", help="The target version or label."
 )
 @click.option(
+    "--paused",
+    is_flag=True,
+    help="Move and resume the executions of any version that a bug or a differing replay has paused.",
+)
+@click.option(
     "--at-restart",
     is_flag=True,
     help="Move each execution when it next restarts. Only its inputs must fit the new version.",
@@ -67,6 +72,7 @@ def migrate_command(
     executions: tuple[str, ...],
     from_version: int | None,
     to: str,
+    paused: bool,
     at_restart: bool,
     dry_run: bool,
     resend_unknown: bool,
@@ -84,11 +90,12 @@ def migrate_command(
     \b
     Example:
       thaiyyal-node workflows migrate order --from 7 --to 9 --dry-run
+      thaiyyal-node workflows migrate order --paused
     """
     if "@" in workflow_id:
         raise click.UsageError("give the ID without @, and the versions as options, such as --from 7 --to 9")
-    if from_version is None and not (executions or at_restart):
-        raise click.UsageError("choose the executions to move: give --from VERSION, or their IDs")
+    if from_version is None and not (executions or paused or at_restart):
+        raise click.UsageError("choose the executions to move: give --from VERSION, --paused, or their IDs")
 
     async def migrate(client: Client) -> Migration:
         ids = [id if len(id) >= _ID_CHARS else (await client.get(id)).id for id in executions]
@@ -101,6 +108,7 @@ def migrate_command(
             wait_s=hold_for,
             reason=reason,
             at_restart=at_restart,
+            paused=paused,
             dry_run=dry_run,
         )
         if dry_run or no_wait:
@@ -189,6 +197,7 @@ def _print(migration: Migration, *, as_json: bool) -> None:
         return
     if not migration.total:
         which = f"has version {migration.from_version}" if migration.from_version else "is left to move"
+        which = "is paused by a bug or a differing replay" if migration.paused else which
         click.echo(f"{migration.workflow_id}: no running execution {which}")
         return
     outcome = f"; {migration.outcome}" if migration.outcome else ""

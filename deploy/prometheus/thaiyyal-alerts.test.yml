@@ -178,6 +178,8 @@ tests:
       - {series: 'thaiyyal_queue_oldest_age_seconds{job="thaiyyal",instance="a",queue="gpu"}', values: '360x30'}
       - {series: 'thaiyyal_queue_oldest_age_seconds{job="thaiyyal",instance="a",queue="default"}', values: '1x30'}
       - {series: 'thaiyyal_dead_letter_changes_total{job="thaiyyal",instance="a",change="made"}', values: '0x10 1x20'}
+      - {series: 'thaiyyal_functions_paused{job="thaiyyal",instance="a",reason="function_bug"}', values: '0x10 3x20'}
+      - {series: 'thaiyyal_functions_paused{job="thaiyyal",instance="a",reason="nondeterministic"}', values: '0x30'}
       - {series: 'thaiyyal_executions_ended_total{job="thaiyyal",instance="a",status="completed"}', values: '0+30x30'}
       - {series: 'thaiyyal_executions_ended_total{job="thaiyyal",instance="a",status="failed"}', values: '0+10x30'}
     alert_rule_test:
@@ -202,6 +204,13 @@ tests:
             exp_annotations:
               summary: "thaiyyal: failed steps were added to the dead-letter queue"
               runbook: docs/operations/runbooks.md#thaiyyaldeadlettersgrow
+      - eval_time: 15m
+        alertname: ThaiyyalFunctionsPaused
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: thaiyyal, reason: function_bug}
+            exp_annotations:
+              summary: "thaiyyal: executions that wait for fixed code (function_bug): 3"
+              runbook: docs/operations/runbooks.md#thaiyyalfunctionspaused
       - eval_time: 25m
         alertname: ThaiyyalExecutionsFail
         exp_alerts:

@@ -82,6 +82,12 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: failed steps were added to the dead-letter queue"
           runbook: docs/operations/runbooks.md#thaiyyaldeadlettersgrow
+      - alert: ThaiyyalFunctionsPaused
+        expr: max by (job, reason) (thaiyyal_functions_paused) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }}: executions that wait for fixed code ({{ $labels.reason }}): {{ $value }}"
+          runbook: docs/operations/runbooks.md#thaiyyalfunctionspaused
       - alert: ThaiyyalCleanupWaits
         expr: max by (job, reason) (thaiyyal_cleanups_waiting) > 0
         for: 5m

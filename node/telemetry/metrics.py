@@ -295,8 +295,17 @@ GROUPS: Final = (
                 "thaiyyal_steps_paused",
                 "gauge",
                 "voter",
-                "Failed steps paused by `on_exhausted: pause`.",
+                "Failed steps paused by `on_exhausted: pause`, and paused workflow functions.",
                 "dead_letters.paused",
+            ),
+            Metric(
+                "thaiyyal_functions_paused",
+                "gauge",
+                "voter",
+                "Executions that a bug or a differing replay of their workflow function has paused.",
+                "dead_letters.faults",
+                ("reason",),
+                ("function_bug", "nondeterministic"),
             ),
             Metric(
                 "thaiyyal_audit_records",

@@ -28,7 +28,7 @@ from node.language.messages import NewDataKey, StepError
 from node.language.packages.descriptions import PackageDescription
 from node.language.packages.pins import pins_in
 from node.language.policies.node_labels import placeholder_step_types
-from node.language.v2.steps.code import is_code_step, turn_request
+from node.language.v2.steps.code import bug_summary, is_code_step, turn_request
 from node.language.versions.fingerprint import parse_definition_json
 from node.schema.json_fields import Doc, schema_name
 from node.values.class_keys import ClassKeys
@@ -84,9 +84,10 @@ class FunctionReplay(Struct, frozen=True):
     error: StepError | None = None
     tasks: list[FunctionTask] = []
     mask: str = ""
-    matched: list[tuple[str, str]] = []  # This and the next two need `matches_calls`. See inspection.py.
+    matched: list[tuple[str, str]] = []  # This and the fields below need `matches_calls`. See inspection.py.
     differs_at: tuple[str, int] | None = None
     unpatched: list[str] = []
+    bug: str = ""  # the `bug_summary` of a function that has matched its history, and then met a bug
 
 
 class _HostResponse(Struct, frozen=True):
@@ -139,6 +140,8 @@ class FunctionReplayer:
                 replay_request, x.id, definition, pinned, stored, keys
             )
             request["matches_calls"] = matches_calls
+            if matches_calls:  # The replay then reports a bug as its error, whatever the policy is.
+                request["on_bug"] = "pause"
             try:
                 response = await self.node.hosts.replay(
                     pin, x.tenant, workflow_for_steps(x), step, name, request, shows_tasks
@@ -151,7 +154,11 @@ class FunctionReplayer:
                 raise Unavailable(f"{pin} could not replay the function: {reason}") from None
         if matches_calls:  # The result has no values, so nothing is masked or audited.
             return FunctionReplay(
-                found.outcome, matched=found.matched, differs_at=found.differs_at, unpatched=found.unpatched
+                found.outcome,
+                matched=found.matched,
+                differs_at=found.differs_at,
+                unpatched=found.unpatched,
+                bug=bug_summary(*found.error) if found.error and not found.differs_at else "",
             )
         locks = [lock for lock in locks if lock.row not in seeds]
         masked = await self.mask_for_caller(x.tenant, locks) if found.tasks or found.error else ""

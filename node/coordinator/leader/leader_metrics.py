@@ -8,6 +8,7 @@ from typing import Any
 
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.scheduling.queue_position import WaitingReason
+from node.coordinator.state.executions.deadletters import FUNCTION_FAULTS
 from node.coordinator.state.flow_control.breakers import CLOSED
 from node.telemetry.metrics import DEAD_LETTER_CHANGES, SERIES_MAX
 
@@ -28,6 +29,7 @@ def coordinator_metrics(leader: Leader) -> dict[str, Any]:
         "dead_letters": {
             **dead_letters,
             "changes": {name: dead_letters[f"{name}_total"] for name in DEAD_LETTER_CHANGES},
+            "faults": {name: state.deadletters.faults[name] for name in FUNCTION_FAULTS},
         },
     }
 

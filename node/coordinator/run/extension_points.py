@@ -20,7 +20,7 @@ from node.coordinator.state.extensions import Extension
 from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import TimerSet
-from node.language.messages import Wait
+from node.language.messages import StepError, Wait
 from thaiyyal.api.workflows.names import VersionPin
 
 
@@ -147,6 +147,9 @@ class EndObserver(Extension):
 
     def dead_letter_created(self, t: Transition, x: Execution) -> None:
         """Observe an execution whose step has failed permanently, and waits in the dead-letter queue."""
+
+    def paused_by_bug(self, t: Transition, x: Execution, error: StepError) -> None:
+        """Observe an execution that a bug in its function has paused, instead of failing it."""
 
     def outcome_biased(self, t: Transition, x: Execution) -> None:
         """Observe an execution whose outcome says nothing about its version, because it is delayed or migrates."""

@@ -54,6 +54,7 @@ from node.features.triggers.runs.schedule_index import ScheduleIndex
 from node.features.triggers.runs.waiting import needs_operator, period_of, unblock_dependents, wait_reason
 from node.features.triggers.stored_deliveries import move_deliveries
 from node.features.triggers.time_format import time_text
+from node.language.messages import StepError
 from node.values.classified_format import mask_classified_text
 
 _DURATIONS_MAX: Final = 5
@@ -164,14 +165,10 @@ class ScheduleRows(TriggerRows[Key, Schedule], ScheduleIndex):
         elif x.status == "failed":
             if has_times:
                 record_incomplete(t, key, starter.time, IncompleteRun(x.status, starter.since, x.id))
-            reason = x.error.message if x.error is not None else ""
-            reason = mask_classified_text(reason) if x.key_rows else reason
             # Backfills do not count: old data may be gone, which says nothing about the next run.
             if not starter.batch:
                 progress = self._pause_if_failing(t, key, replace(progress, failures=progress.failures + 1))
-            # If both name the same workflow, it starts once, with the additional inputs of `on_failure`.
-            if self[key].tell.partition("@")[0] != failure_handler_of(t.state, x).partition("@")[0]:
-                start_failure_handler(t, key, starter.time, "failed", reason, x.id)
+            self._alert(t, x, starter, "failed", x.error.message if x.error is not None else "")
         else:  # The run was stopped on purpose, so dependents do not wait for it.
             abandon_failed_run(t, key, starter.time, x.id)
         progress = end_period(t.state, key, progress, starter, is_completed=x.status == "completed")
@@ -180,6 +177,17 @@ class ScheduleRows(TriggerRows[Key, Schedule], ScheduleIndex):
         save_progress(t, key, progress)
         _count_in_backfill(t, key, x, starter)
         unblock_dependents(t, key)
+
+    def paused(self, t: Transition, x: Execution, starter: TriggerOrigin, error: StepError) -> None:
+        """Start the failure handler for a run that a bug has paused."""
+        if (x.tenant, starter.name) in self:
+            self._alert(t, x, starter, "paused", error.message)
+
+    def _alert(self, t: Transition, x: Execution, starter: TriggerOrigin, what: str, reason: str) -> None:
+        key, reason = (x.tenant, starter.name), mask_classified_text(reason) if x.key_rows else reason
+        # If both name the same workflow, it starts once, with the additional inputs of `on_failure`.
+        if self[key].tell.partition("@")[0] != failure_handler_of(t.state, x).partition("@")[0]:
+            start_failure_handler(t, key, starter.time, what, reason, x.id)
 
     def _pause_if_failing(self, t: Transition, key: Key, progress: ScheduleProgress) -> ScheduleProgress:
         schedule = self[key]

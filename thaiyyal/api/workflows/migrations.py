@@ -54,6 +54,7 @@ class Migration:
     effects: tuple[MigrationGroup, ...]
     movable: Sequence[str] = ()  # In a dry run, the oldest 1,000 executions that could move.
     at_restart: bool = False  # The executions in `moved` only move when they next restart.
+    paused: bool = False  # It selects only executions that a bug or a differing replay has paused.
 
 
 class MigrationCalls(MigrationRequests):
@@ -73,13 +74,15 @@ class MigrationCalls(MigrationRequests):
         wait_s: float = 600.0,
         reason: str = "",
         at_restart: bool = False,
+        paused: bool = False,
         dry_run: bool = False,
     ) -> Migration:
         """Start migrating executions to the version or label `to`, and return immediately.
 
         Select them with `from_version` or `executions`. With `resend_unknown`, an in-doubt write is resent with its
         idempotency key. `wait_s` limits how long an execution is paused while its running step finishes. With
-        `at_restart`, executions move when they next restart, and by default all of them do.
+        `at_restart`, executions move when they next restart, and by default all of them do. `paused` selects
+        those that a bug or a differing replay has paused, and resumes them.
         """
         ids = None if executions is None else [await fixed_id(self._connection, id) for id in executions]
         body = {
@@ -90,6 +93,7 @@ class MigrationCalls(MigrationRequests):
             "wait_s": wait_s,
             "reason": reason,
             **({"at_restart": True} if at_restart else {}),
+            **({"paused": True} if paused else {}),
         }
         path, answer_s = (
             (_path(workflow_id) + ":dry-run", _DRY_RUN_TIMEOUT_S) if dry_run else (_path(workflow_id), 0.0)

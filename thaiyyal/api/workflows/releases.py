@@ -21,6 +21,7 @@ from thaiyyal._generated.workflows_releases import LabelMove as LabelMove
 from thaiyyal._generated.workflows_releases import NodeLabels as NodeLabels
 from thaiyyal._generated.workflows_releases import Release as Release
 from thaiyyal._generated.workflows_releases import ReleaseRequests
+from thaiyyal._generated.workflows_releases import RemovablePatch as RemovablePatch
 from thaiyyal._generated.workflows_releases import VersionProblem as VersionProblem
 from thaiyyal._generated.workflows_releases import VersionProblems as VersionProblems
 from thaiyyal._transport.connection import ClusterConnection

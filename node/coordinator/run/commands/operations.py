@@ -40,6 +40,9 @@ from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.retries.retry_tracking import resolved_by_person, retried_by_person
 from node.coordinator.run.retries.revival import revive, why_trigger_refuses, why_values_are_gone
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
+from node.coordinator.state.executions.deadletters import BY_POLICY
+from node.schema.feature_levels import LEVEL_0_24
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
@@ -72,7 +75,9 @@ class Pause(_OperatorCommand, frozen=True, tag=30):
 
     def apply(self, t: Transition) -> CommandResponse:
         x = live_or_refusal(t, self.id)
-        if isinstance(x, CommandRefused) or is_repetition(x, self.key) or x.paused is not None:
+        if isinstance(x, CommandRefused) or is_repetition(x, self.key):
+            return x
+        if x.paused is not None and not _ends_with_a_fix(t, x):
             return x
         if x.ending:
             return CommandRefused("conflict", f"execution {x.id} is ending ({x.ending}); it cannot be paused")
@@ -87,6 +92,12 @@ class Pause(_OperatorCommand, frozen=True, tag=30):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("pauseExecution", self.id)
+
+
+def _ends_with_a_fix(t: Transition, x: Execution) -> bool:
+    """Return whether a migration would end the execution's pause. An operator's pause then replaces it."""
+    is_automatic = x.paused is not None and x.paused.by == BY_POLICY
+    return is_automatic and t.state.level >= LEVEL_0_24 and t.state.deadletters.function_fault(x.id) is not None
 
 
 class Resume(_OperatorCommand, frozen=True, tag=31):

@@ -17,6 +17,7 @@ from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows
+from node.language.messages import StepError
 
 
 class TriggerStart(Struct, frozen=True):
@@ -115,6 +116,9 @@ class TriggerRows[K, R](Rows[K, R]):
     def trigger_owners(self, state: State, key: K) -> list[TriggerOwner]:
         """Return every user on whose behalf the trigger starts executions now."""
         return []
+
+    def paused(self, t: Transition, x: Execution, starter: TriggerOrigin, error: StepError) -> None:
+        """Handle a run that a bug in its function has paused."""
 
     def late(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
         """Handle an execution that has not ended by its `late` time."""

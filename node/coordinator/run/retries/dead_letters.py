@@ -135,6 +135,8 @@ def create_dead_letter(
         why = f"step {step}: {error.message}"[: dl.MESSAGE_CHARS_MAX]
         x.journal.append(operation_entry(t.now, "execution_paused", by=dl.BY_POLICY, reason=why))
         pause_execution(t, x, program, PauseInfo(t.now, dl.BY_POLICY, why))
+    for observer in t.state.extensions[EndObserver] if dead_letter.function_fault == dl.BUG else ():
+        observer.paused_by_bug(t, x, error)
     return True
 
 

@@ -15,6 +15,7 @@ When the table has `count_max` rows, a step fails as if its policy were `fail`, 
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -22,12 +23,16 @@ from msgspec import Struct
 
 from node.coordinator.state.tables import Rows, SingleRowTable, Table
 from node.language.messages import StepError
+from node.language.v2.steps.code import CODE, FUNCTION_BUG, NONDETERMINISTIC
 from node.values.error_texts import normalize_error_text
 
 DEAD_LETTER: Final = "dead_letter"
 PAUSE: Final = "pause"
 BY_POLICY: Final = "on_exhausted"
 """The actor that is recorded when the `pause` policy pauses an execution."""
+BUG: Final = "function_bug"
+FUNCTION_FAULTS: Final = (BUG, NONDETERMINISTIC)
+"""The faults of a function that pause its execution, until a migration gives it other code."""
 
 RECENT_ERRORS_MAX: Final = 5
 """The number of most recent failures that a dead letter shows."""
@@ -82,6 +87,17 @@ class DeadLetter(Struct, array_like=True, frozen=True):
     expires: float  # 0: never
     fingerprint: str
 
+    @property
+    def function_fault(self) -> str:
+        """One of `FUNCTION_FAULTS`, or "" if the step has failed for another reason."""
+        if self.step_type != CODE:
+            return ""
+        return (
+            BUG
+            if self.error.type == FUNCTION_BUG
+            else NONDETERMINISTIC * (self.error.code == NONDETERMINISTIC)
+        )
+
 
 class DeadLetterTotals(Struct, array_like=True):
     """Lifetime counts of dead letters by outcome. `made + skipped` is the highest number in use so far."""
@@ -131,12 +147,13 @@ def failure_of(error: StepError, attempt: int, at: float) -> AttemptFailure:
 class DeadLetters:
     """The table of dead letters, with its indexes and totals."""
 
-    __slots__ = ("_by_execution", "counts", "letters", "totals", "touched")
+    __slots__ = ("_by_execution", "counts", "faults", "letters", "totals", "touched")
 
     def __init__(self) -> None:
         self.letters: Rows[int, DeadLetter] = Rows()
         self.totals = DeadLetterTotals()
         self.counts: dict[tuple[str, str], int] = {}  # (kind, queue) -> how many there are
+        self.faults: Counter[str] = Counter()  # by `function_fault`
         self._by_execution: dict[str, dict[int, None]] = {}
         self.touched: list[DeadLetter] = []  # changed by the current batch; not replicated
 
@@ -180,6 +197,7 @@ class DeadLetters:
     def _uncount(self, dead_letter: DeadLetter) -> None:
         key = (dead_letter.kind, dead_letter.queue)
         self.counts[key] -= 1
+        self.faults[dead_letter.function_fault] -= 1
         if not self.counts[key]:
             del self.counts[key]
 
@@ -192,6 +210,10 @@ class DeadLetters:
     def of_execution(self, execution_id: str) -> Iterator[DeadLetter]:
         """Iterate over an execution's dead letters, oldest first. The table must not change meanwhile."""
         return (self.letters[number] for number in sorted(self._by_execution.get(execution_id, ())))
+
+    def function_fault(self, execution_id: str) -> DeadLetter | None:
+        """Return the dead letter of an execution's function, if a bug or a differing replay has paused it."""
+        return next((each for each in self.of_execution(execution_id) if each.function_fault), None)
 
     def has_any(self, execution_id: str) -> bool:
         """Return whether the execution has a dead letter."""
@@ -219,6 +241,7 @@ class DeadLetters:
     def _count(self, dead_letter: DeadLetter) -> None:
         key = (dead_letter.kind, dead_letter.queue)
         self.counts[key] = self.counts.get(key, 0) + 1
+        self.faults[dead_letter.function_fault] += 1
         self._by_execution.setdefault(dead_letter.execution_id, {})[dead_letter.number] = None
 
     def check_invariants(self) -> None:

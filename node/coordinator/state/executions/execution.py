@@ -342,6 +342,9 @@ class MigrationState(Struct, array_like=True, frozen=True):
     times: int  # commands that refer to steps by number must carry the same count
     given: tuple[int, ...] = ()  # steps of unfinished segments that have results, which tasks receive
     unkept: str = ""  # a step whose change to the shared state was not stored, as nothing read it
+    unpatched: tuple[
+        str, ...
+    ] = ()  # the patches whose old branch its history needs; from feature level 21 on
 
 
 class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):

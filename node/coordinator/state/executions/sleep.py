@@ -39,6 +39,7 @@ class SleepGroup(Struct, frozen=True, array_like=True, gc=False):
     has_keys: bool  # `Execution.key_rows` is set.
     shares_keys: bool  # They may use the key rows of other executions.
     has_move_problem: bool = False  # `Saga.move_problem` is set.
+    unpatched: tuple[str, ...] = ()  # See `unpatched_in`.
 
     @property
     def status(self) -> str:
@@ -91,7 +92,15 @@ def group_of(x: Execution, program: Program, *, has_timer: bool) -> SleepGroup:
         x.key_rows is not None,
         bool(x.key_rows and (x.key_rows[1:] or x.origin or (x.saga is not None and x.saga.restarted_from))),
         x.saga is not None and bool(x.saga.move_problem),
+        unpatched_in(x, program),
     )
+
+
+def unpatched_in(x: Execution, program: Program) -> tuple[str, ...]:
+    """Return the patches whose old branch an execution may need. A fork's history can come from any version."""
+    if x.origin is not None:
+        return program.plan.patches
+    return () if x.migrated is None else x.migrated.unpatched
 
 
 def timers_of(x: Execution) -> Iterator[TimerSet]:

@@ -21,13 +21,11 @@ from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.flow_control.slots import workflow_slot_key
 from node.features.executions.blockers.report import Blocker, BlockerReport
 from node.features.executions.explanations.cleanup import explain_cleanup
-from node.features.executions.explanations.functions import is_nondeterministic
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.restarts import restart_reason
 from node.features.executions.explanations.slot_holders import is_stalled, limit_text, stall_of
 from node.features.executions.explanations.step_waits import explain_attempt
 from node.features.executions.explanations.why import explain_whole
-from node.language.v2.steps.code import NONDETERMINISTIC
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -96,8 +94,8 @@ class _Scan:
             self._add_rejecting_limits(x, program)
         if problem := cleanup_problem(x, program):
             self._add_cleanup(x, program, "cleanup_blocked" if problem == "blocked" else "cleanup_failed")
-        if is_nondeterministic(self._state, x, program):
-            self._add_nondeterministic(x, program)
+        if (fault := self._state.deadletters.function_fault(x.id)) is not None:
+            self._add_fault(x, program, fault.function_fault)
         if x.saga is not None and x.saga.move_problem:
             self._add_unmoved(x, program, count)
 
@@ -110,12 +108,12 @@ class _Scan:
             )
         self._report.count(cause, x, executions=count)
 
-    def _add_nondeterministic(self, x: Execution, program: Program) -> None:
-        cause = (NONDETERMINISTIC, x.tenant, x.workflow_id)
+    def _add_fault(self, x: Execution, program: Program, code: str) -> None:
+        text, advice = explain_whole(self._state, x, program, self._view, [])
+        cause = (code, x.tenant, x.workflow_id, text)
         if self._is_new(cause):
-            text = f"execution {x.id}: {explain_whole(self._state, x, program, self._view, [])[0]}"
-            advice = f"thaiyyal-node why {x.id}"
-            self._report.add(cause, Blocker(NONDETERMINISTIC, text, advice, True, x.tenant, x.workflow_id))
+            text = f"execution {x.id}: {text}"
+            self._report.add(cause, Blocker(code, text, advice, True, x.tenant, x.workflow_id))
         self._report.count(cause, x)
 
     def _add_cleanup(self, x: Execution, program: Program, code: str) -> None:

@@ -10,26 +10,23 @@ from node.coordinator.operations import StepWaitReason
 from node.coordinator.run.calls.events import calls_max
 from node.coordinator.run.calls.history_size import history_bytes_max, inline_size
 from node.coordinator.state.executions.call_history import EventKind
-from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.deadletters import BUG, letter_id
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.state import State
 from node.features.executions.explanations.leftovers import describe_call
 from node.features.executions.explanations.wording import format_count
-from node.language.v2.steps.code import NONDETERMINISTIC
+from node.language.v2.steps.code import bug_summary
 
 _WAITS_NAMED: Final = 3
 _HISTORY_SHARE_WARNED: Final = 0.5
 _MIB: Final = 1024 * 1024
 
 
-def is_nondeterministic(state: State, x: Execution, program: Program) -> bool:
-    """Return whether the function waits as a dead letter because its replay differs from its history."""
-    attempt = x.attempts.get(program.function_segment)
-    if attempt is None or not attempt.dead:
-        return False
-    return state.deadletters.letters[attempt.dead].error.code == NONDETERMINISTIC
+def fix_advice(x: Execution) -> str:
+    """Return how to resume all executions of the workflow that a fault of its function has paused."""
+    return f"fix the code, deploy it, and run: thaiyyal-node workflows migrate {x.workflow_id} --paused"
 
 
 def explain_function(state: State, x: Execution, program: Program) -> tuple[str, str] | None:
@@ -37,16 +34,16 @@ def explain_function(state: State, x: Execution, program: Program) -> tuple[str,
     attempt = x.attempts.get(program.function_segment)
     if x.calls is None or attempt is None or x.failed is not None:
         return None
-    if is_nondeterministic(state, x, program):
-        if f"last ran on Python {x.calls.python}," in state.deadletters.letters[attempt.dead].error.message:
+    if (fault := state.deadletters.function_fault(x.id)) is not None:
+        if fault.function_fault == BUG:
+            summary = bug_summary(fault.error.code, fault.error.message)
+            return f"paused, because its function has a bug: {summary}", fix_advice(x)
+        if f"last ran on Python {x.calls.python}," in fault.error.message:
             return (
                 "paused, because a replay of the function differs on another version of Python",
                 f"start a worker with Python {x.calls.python}, and run: thaiyyal-node executions resume {x.id}",
             )
-        return (
-            "paused, because a replay of the function differs from its history",
-            f"fix the code, deploy it, and run: thaiyyal-node workflows migrate {x.workflow_id} {x.id} --to live",
-        )
+        return "paused, because a replay of the function differs from its history", fix_advice(x)
     if x.paused is not None or x.is_migrating:
         return None
     text = "the function is running"
@@ -98,20 +95,20 @@ def with_location(reason: StepWaitReason, x: Execution, program: Program, scope:
 
 
 def function_reason(state: State, x: Execution, program: Program, attempt: Attempt) -> StepWaitReason | None:
-    """Return the reason of a `code` step that waits for its calls, or whose replay has differed."""
+    """Return the reason of a `code` step that waits for its calls, or that a fault has paused."""
     step, history = program.last_steps[attempt.segment], x.calls
     if history is None or attempt.segment != program.function_segment:
         return None
-    if is_nondeterministic(state, x, program):
+    if (fault := state.deadletters.function_fault(x.id)) is not None:
         return StepWaitReason(
             step=step,
-            code=NONDETERMINISTIC,
-            text=state.deadletters.letters[attempt.dead].error.message,
+            code=fault.function_fault,
+            text=fault.error.message,
             since=attempt.since,
             to_change=f"if the cause was outside the code and is gone: thaiyyal-node executions resume {x.id}; "
             f"to run it again from an earlier call: thaiyyal-node executions fork {x.id} STEP --path N; "
             f"to give up and compensate: thaiyyal-node executions cancel {x.id}",
-            detail={"dead_letter": letter_id(attempt.dead), "error": NONDETERMINISTIC, "resolvable": False},
+            detail={"dead_letter": letter_id(attempt.dead), "error": fault.error.code, "resolvable": False},
         )
     if attempt.stage != Stage.LOOP:
         return None

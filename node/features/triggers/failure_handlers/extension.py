@@ -9,6 +9,7 @@ from node.coordinator.leader.reads.wait_explainer import StartBlocker, WaitExpla
 from node.coordinator.run.approvals.initiators import initiator_of
 from node.coordinator.run.extension_points import EndObserver
 from node.coordinator.run.lifecycle.children import derived_id
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import format_step_error
@@ -31,12 +32,13 @@ _REPORTED_S: Final = 86_400.0
 
 
 def failure_handler_of(state: State, x: Execution) -> str:
-    """Return the workflow that a failure of this execution starts, or "" if there is none."""
+    """Return the workflow that a failure or a bug of this execution starts, or "" if there is none."""
     if x.skips_failure_handler or level_19.applies(state):
         return ""
-    is_top_level = x.parent is None or x.parent.on_cancel == DETACHED
+    # A waiting parent receives a failure, but does not notice a pause.
+    is_unnoticed = x.parent is None or x.parent.on_cancel == DETACHED or not x.status
     own = state.definitions[x.plan].plan.on_failure
-    return own or (tables.settings_of(state, x.tenant).default if is_top_level else "")
+    return own or (tables.settings_of(state, x.tenant).default if is_unnoticed else "")
 
 
 class FailureRecorder(EndObserver):
@@ -47,23 +49,30 @@ class FailureRecorder(EndObserver):
             # Until now, the handler's ID has prevented a second start, even after its idempotency key expired.
             PENDING_FAILURES.of(t.state).drop((x.tenant, x.id))
         elif x.status == "failed" and (handler := failure_handler_of(t.state, x)):
-            _add_failure(t, x, handler)
+            _add_failure(t, x, handler, x.error or StepError("failed", "", None))
+
+    def paused_by_bug(self, t: Transition, x: Execution, error: StepError) -> None:
+        if handler := failure_handler_of(t.state, x):
+            _add_failure(t, x, handler, error)
+        if x.starter is not None:
+            trigger_rows_of(t.state, x.starter).paused(t, x, x.starter, error)
 
 
-def _add_failure(t: Transition, x: Execution, handler: str) -> None:
+def _add_failure(t: Transition, x: Execution, handler: str, error: StepError) -> None:
     state, rows = t.state, PENDING_FAILURES.of(t.state)
     if len(ids := rows.ids.get(x.tenant, ())) >= tables.pending_failures_max:
         tables.give_up(t, x.tenant, min(ids))  # IDs sort by time.
     is_own = bool(state.definitions[x.plan].plan.on_failure)
     owner = initiator_of(state, x) if is_own else tables.settings_of(state, x.tenant).changed_by
-    id = derived_id(f"00{x.id}", -1, (), x.generation, t.now)
-    rows[x.tenant, id] = PendingFailure(handler, owner, t.now, x.id, x.workflow_id, _inputs_of(x))
+    id = derived_id(f"00{x.id}", -1 if x.status else len(x.journal), (), x.generation, t.now)
+    rows[x.tenant, id] = PendingFailure(
+        handler, owner, t.now, x.id, x.workflow_id, _inputs_of(x, error, t.now)
+    )
     t.fx.timers.append(TimerSet(TimerKey(f"{PENDING_FAILURES.name}/", ROW_TIMER, (), 0), t.now))
 
 
-def _inputs_of(x: Execution) -> bytes:
+def _inputs_of(x: Execution, error: StepError, now: float) -> bytes:
     """Return the handler's inputs. They include those that the failure handler of a schedule receives."""
-    error = x.error or StepError("failed", "", None)
     message = mask_classified_text(format_step_error(error))
     if ENCRYPTED_TEXT_MARKER not in message:
         message = message[:handler_message_chars_max]
@@ -78,10 +87,10 @@ def _inputs_of(x: Execution) -> bytes:
         "business_key": x.business_key or None,
         "error": {"code": code, "message": message, "step": step},
         "compensation": "none" if saga is None else saga.compensation_status,
-        "what": "failed",
+        "what": x.status or "paused",
         "reason": message,
         "schedule": x.starter and x.starter.name,
-        "time": time_text(x.finished_at if x.starter is None else x.starter.time),
+        "time": time_text(now if x.starter is None else x.starter.time),
     }
     return codec.encode(inputs)
 

@@ -55,7 +55,8 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     `resend_unknown` also moves executions with an in-doubt write, which is sent again with the same key. `wait_s` is
     how long an execution is paused while a running step finishes. After that, it is refused and continues on its own
-    version. With `at_restart`, executions move when they next restart, and by default all of them do.
+    version. With `at_restart`, executions move when they next restart, and by default all of them do. `paused`
+    selects the executions of any version that a bug or a differing replay has paused, and resumes them.
     """
 
     to: _Version | _Name = LIVE
@@ -67,6 +68,7 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
     wait_s: Annotated[float, Meta(ge=1, le=86_400)] = 600.0
     reason: ReasonText = ""
     at_restart: bool = False
+    paused: bool = False
 
 
 def _largest_first(groups: list[MigrationFindingGroup]) -> list[MigrationFindingGroup]:
@@ -85,6 +87,9 @@ class MigrationResponse(Struct, frozen=True, kw_only=True):
     from_version: Count | None
     to_version: Count
     at_restart: Annotated[bool, Doc("Whether the executions in `moved` only move when they next restart.")]
+    paused: Annotated[
+        bool, Doc("Whether it selects only executions that a fault of their function has paused.")
+    ]
     status: Annotated[str, Schema(enum=[DRY_RUN, RUNNING, COMPLETED, STOPPED])]
     by: str
     reason: str
@@ -188,9 +193,11 @@ async def stop_migration(call: Call) -> MigrationResponse:
 
 
 async def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
-    if body.at_restart:
+    if body.at_restart and body.paused:
+        raise invalid_value("paused", "a paused execution does not restart: remove `at_restart` or `paused`")
+    if body.at_restart or body.paused:
         call.check_level(
-            LEVEL_0_24, "migrations with `at_restart`"
+            LEVEL_0_24, "migrations with `at_restart` or `paused`"
         )  # An older leader would ignore the field.
     elif body.from_ is None and body.executions is None:
         message = "specify the executions to migrate: a version in `from`, or their ids in `executions`"
@@ -209,6 +216,7 @@ async def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
         body.wait_s,
         body.reason,
         body.at_restart,
+        body.paused,
     )
 
 

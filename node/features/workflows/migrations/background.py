@@ -201,7 +201,7 @@ class _MigrationQueue:
         command, work = MoveExecutions(self._tenant, row.id, preparer.target, {}, []), 0
         for number, id in due:
             try:
-                found = await (preparer.forecast_restart if row.restart_to else preparer.prepare)(id)
+                found = await preparer.prepare_for(row, id)
             except CannotMigrate as error:
                 command.turns.append(MigrationItem(id, number, refusal=error.finding))
                 continue

@@ -215,7 +215,8 @@ def _timers(x: Execution) -> Iterator[TimerSet]:
 
 def _renumber(x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
     layout, program = fit.layout, versions.new.program
-    x.migrated = MigrationState(times_migrated(x) + 1, tuple(layout.given), fit.unsaved_state_step)
+    unpatched = () if fit.call_steps is None else fit.call_steps.replayed.unpatched
+    x.migrated = MigrationState(times_migrated(x) + 1, tuple(layout.given), fit.unsaved_state_step, unpatched)
     fence = x.generation + x.loops_again + x.times_stopped + x.migrated.times
     renumberer = _Renumberer(versions, fence << TRY_BITS)
     x.journal = [renumberer.entry(entry) for entry in x.journal]

@@ -33,6 +33,7 @@ class ReplayedCalls(Struct, frozen=True, array_like=True):
     progress: tuple[int, int, int]  # `progress_of` the history that was replayed
     sites: list[tuple[str, str]]
     calls: list[int]  # indexes in `sites`
+    unpatched: tuple[str, ...] = ()  # See `MigrationState`.
 
     def step_of(self, number: int, default: str) -> str:
         """Return the new step of a call, or `default` if the call was not replayed."""
@@ -101,8 +102,10 @@ def match_calls(
         raise CannotMigrate("replay_differs", step, f"{location}, where the history has {step} from {line}")
     if location or len(replay.matched) != len(calls):
         raise CannotMigrate("replay_differs", "", location)
+    if replay.bug:
+        raise CannotMigrate("still_fails", "", replay.bug)
     sites: dict[tuple[str, str], int] = {}
     indexes = [
         sites.setdefault((step, line[:_LOCATION_CHARS_MAX]), len(sites)) for step, line in replay.matched
     ]
-    return ReplayedCalls(progress_of(history), list(sites), indexes)
+    return ReplayedCalls(progress_of(history), list(sites), indexes, tuple(sorted(replay.unpatched)))

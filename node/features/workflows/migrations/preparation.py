@@ -16,7 +16,7 @@ from node.coordinator.leader.versions.callers import belongs_to_workflow
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.saga import RESTARTED
 from node.coordinator.state.executions.sleep import SleepGroup
-from node.coordinator.state.state import StoredDefinition
+from node.coordinator.state.state import State, StoredDefinition
 from node.errors import RequestInvalid, ThaiyyalError
 from node.features.workflows.migrations.compatibility import MigrationFit, check_continues
 from node.features.workflows.migrations.function_replay import (
@@ -52,14 +52,15 @@ async def pending_executions(
 ) -> AsyncIterator[Execution]:
     """Yield the migration's executions that have not moved yet, oldest first, starting after the number `beyond`."""
     live, listed = leader.state.executions, set(migration.executions or ())
+    is_pending = partial(_is_pending, leader.state, tenant, migration)
     if migration.executions is None:
-        found = live.select(partial(_is_pending, tenant, migration), beyond=beyond)
+        found = live.select(is_pending, beyond=beyond)
     else:
         found = live.select(lambda group: False, awake=filter(None, map(live.get, listed)), beyond=beyond)
     async for x in scan_lazily(found):
         if x.number > migration.up_to:
             return
-        if _is_pending(tenant, migration, x) and (migration.executions is None or x.id in listed):
+        if is_pending(x) and (migration.executions is None or x.id in listed):
             yield x
 
 
@@ -67,17 +68,16 @@ async def count_pending(leader: Coordinator, tenant: str, migration: Migration) 
     """Return the number of executions that a new migration would move."""
     if migration.executions is not None:
         return sum([1 async for _ in pending_executions(leader, tenant, migration)])
-    live = leader.state.executions.representatives(partial(_is_pending, tenant, migration))
+    is_pending = partial(_is_pending, leader.state, tenant, migration)
+    live = leader.state.executions.representatives(is_pending)
     return sum(
-        [
-            count
-            async for x, count in scan_in_chunks(live)
-            if x.number <= migration.up_to and _is_pending(tenant, migration, x)
-        ]
+        [count async for x, count in scan_in_chunks(live) if x.number <= migration.up_to and is_pending(x)]
     )
 
 
-def _is_pending(tenant: str, migration: Migration, x: Execution | SleepGroup) -> bool:
+def _is_pending(state: State, tenant: str, migration: Migration, x: Execution | SleepGroup) -> bool:
+    if migration.paused and (isinstance(x, SleepGroup) or state.deadletters.function_fault(x.id) is None):
+        return False  # A paused execution never sleeps.
     return belongs_to_workflow(x, tenant, migration.workflow_id) and migration.selects(x.workflow_version)
 
 
@@ -106,6 +106,13 @@ class MigrationPreparer:
         self.target = target
         self._new = leader.state.definitions[target]
         self._known: dict[bytes, _CompiledPair | str] = {}
+
+    async def prepare_for(self, migration: Migration, id: str) -> PreparedExecution | None:
+        """Prepare an execution in the way that a migration needs. Raises `CannotMigrate`."""
+        x = self._leader.state.executions.awake.get(id)
+        if migration.paused and x is not None and x.workflow_version == migration.to_version:
+            raise CannotMigrate("same_version")
+        return await (self._forecast_restart(id) if migration.restart_to else self.prepare(id))
 
     async def prepare(self, id: str) -> PreparedExecution | None:
         """Return the prepared execution, or None if it has ended. Raises `CannotMigrate`."""
@@ -147,7 +154,7 @@ class MigrationPreparer:
                 raise CannotMigrate("signal_invalid", "", name) from None
         return PreparedExecution(x, pair.versions, inputs, nothing_replayed(x))
 
-    async def forecast_restart(self, id: str) -> PreparedExecution | None:
+    async def _forecast_restart(self, id: str) -> PreparedExecution | None:
         """Prepare the successor that an execution would have if it restarted now, with its current inputs."""
         state = self._leader.state
         if (x := state.executions.get(id)) is None:

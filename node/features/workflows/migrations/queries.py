@@ -55,6 +55,7 @@ class MigrationRequest(Struct, frozen=True, array_like=True):
     wait_s: float = 600.0
     reason: str = ""
     at_restart: bool = False
+    paused: bool = False
 
 
 class MigrationView(Struct, frozen=True, array_like=True):
@@ -77,14 +78,13 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
         row, target = await _plan_migration(leader, "", self.wanted)
         preparer, paused, yielded_at = MigrationPreparer(leader, target), 0, leader.clock.monotonic()
         counts, movable = MigrationCounts(), list[str]()
-        prepare = preparer.forecast_restart if row.restart_to else preparer.prepare
         async for pending in pending_executions(leader, own_tenant(), row):
             id = pending.id
             if leader.clock.monotonic() - yielded_at > _YIELD_INTERVAL_S:
                 await asyncio.sleep(0)
                 yielded_at = leader.clock.monotonic()
             try:
-                if (found := await prepare(id)) is None:
+                if (found := await preparer.prepare_for(row, id)) is None:
                     continue
                 x, versions, inputs, replayed = found
                 fit = MigrationFit(
@@ -233,5 +233,6 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
         up_to=state.accepted,
         started_at=leader.cluster_clock.now(),
         restart_to=str(request.to or LIVE) if request.at_restart else "",
+        paused=request.paused,
     )
     return row, version.plan

@@ -24,7 +24,8 @@ class MigrationFinding(Struct, frozen=True, array_like=True):
     def message(self) -> str:
         """The user-facing message."""
         text = REFUSALS.get(self.reason) or EFFECTS.get(self.reason, self.reason)
-        return text.format(step=self.step, other=self.other)
+        line = self.other and f"at {self.other.partition(', where ')[0]} "
+        return text.format(step=self.step, other=self.other, line=line)
 
 
 class CannotMigrate(Exception):
@@ -39,7 +40,11 @@ REFUSALS: Final = {
     "language": "the new version uses a different language version",
     "kind": "one version is a graph and the other is a workflow function, and neither can continue the other's "
     "progress: let the execution finish on its own version",
-    "replay_differs": "a replay on the new code differs from the history at {other}",
+    "replay_differs": "a replay on the new code differs from the history at {other}; to change the "
+    'calls of running executions, put the new ones {line}under `if ctx.patched("my-change"):` and the old ones '
+    "under `else:`",
+    "still_fails": "the new code has a bug that this execution would meet at once: {other}",
+    "same_version": "it is paused on that version: deploy a fix first",
     "replay_failed": "the leader cannot replay the function: {other}",
     "call_changed": "a call of {step} is unfinished or in doubt, and the new version changes its {other}: migrate "
     "again once the call has a result",

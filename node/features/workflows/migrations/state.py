@@ -109,15 +109,21 @@ class Migration(Struct, array_like=True, kw_only=True, frozen=True):
     outcome: str = ""  # If set while running, the leader must end it for this reason.
     counted: MigrationCounts | None = None  # The totals of all slices, set at the end.
     restart_to: str = ""  # If set, executions are only marked to restart on this version or label.
+    paused: bool = False  # It selects only the executions that a bug or a differing replay has paused.
 
     def selects(self, version: int | None) -> bool:
         """Return whether the executions of a version are processed.
 
-        Those on the target version are marked only on request, which is how a user replaces an earlier mark.
+        Those on the target version are marked only on request, which is how a user replaces an earlier mark. Paused
+        ones are refused, so that the user hears of them.
         """
         if self.from_version is not None:
             return version == self.from_version
-        return version != self.to_version or (bool(self.restart_to) and self.executions is not None)
+        return (
+            version != self.to_version
+            or self.paused
+            or (bool(self.restart_to) and self.executions is not None)
+        )
 
 
 class MigrationRows(Rows[MigrationKey, Migration]):
@@ -244,7 +250,11 @@ class CreateMigration(Command, frozen=True, tag=320):
         row = self.migration
         source = "" if row.from_version is None else f" from version {row.from_version}"
         summary = f"{row.id}: {row.total} executions{source} to version {row.to_version}"
-        summary += ", resend_unknown" * row.resend_unknown + ", at_restart" * bool(row.restart_to)
+        summary += (
+            ", resend_unknown" * row.resend_unknown
+            + ", at_restart" * bool(row.restart_to)
+            + ", paused" * row.paused
+        )
         return AuditDescription("startMigration", row.workflow_id, summary)
 
 

@@ -171,7 +171,8 @@ async def _problems_in_tenant(call: Call, fields: ValidateBody, checked: CheckRe
 async def list_version_problems(call: Call) -> VersionProblems:
     """List the stored versions that still run, but would be refused as new definitions.
 
-    It checks the versions that have a label or live executions, and the newest version of each workflow.
+    It checks the versions that have a label or live executions, and the newest version of each workflow. It also
+    lists the `ctx.patched` calls that can be removed.
     """
     return await call.call_leader(ListVersionProblems())
 

@@ -14,6 +14,7 @@ from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.shared_keys import SharedKeys
 from node.errors import Problem, RequestInvalid, ThaiyyalError
+from node.features.workflows.validation.patches import RemovablePatch, removable_patches
 from node.schema.json_fields import Count, Doc, schema_name
 from node.values.key_collisions import KeyUse, unscoped_keys_in
 
@@ -43,6 +44,10 @@ class VersionProblems(Struct, frozen=True):
     unchecked: Annotated[
         Count, Doc("The versions that were not checked in time. Repeat the request for them.")
     ]
+    removable_patches: Annotated[
+        list[RemovablePatch],
+        Doc("The first 100 patches of live versions whose old branch no execution needs."),
+    ] = []
 
 
 class _Summary(NamedTuple):
@@ -74,7 +79,9 @@ class StoredVersionChecker:
             elif summary := await self._summary(plan):
                 problems = [*self._mistakes(tenant, summary), *shared.problems(summary.keys, [id])]
                 found += [VersionProblem(id, version, each.path, each.message) for each in problems[:1]]
-        return VersionProblems(found[:_VERSIONS_MAX], len(found), unchecked)
+        return VersionProblems(
+            found[:_VERSIONS_MAX], len(found), unchecked, await removable_patches(leader, tenant)
+        )
 
     async def _versions_in_use(self, tenant: str) -> list[tuple[str, int, bytes]]:
         state, sees = self._leader.state, self._leader.authorizer.visibility_filter()

@@ -6,6 +6,7 @@ node/coordinator/run/calls/.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Annotated, Any, Final
@@ -73,6 +74,15 @@ async def run_turn(step: Step, inputs: Sequence[Value], state: RunState, service
             str(response["bug"][1]), code=str(response["bug"][0]), retryable=False, type=FUNCTION_BUG
         )
     return response["result"] if "result" in response else Suspend(TURN, data=response)
+
+
+def bug_summary(code: str, message: str) -> str:
+    """Return the exception's class and the source line of a bug, without the rest of its message, which can quote data.
+
+    The summary of an encrypted message is only the code.
+    """
+    found = re.match(r"([\w./-]{1,150}:\d{1,9}): (\w{1,40})", message)
+    return code if found is None else f"{found[2] if code == 'function_failed' else code} at {found[1]}"
 
 
 def function_version(step: Step) -> int:

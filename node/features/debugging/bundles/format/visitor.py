@@ -186,7 +186,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.VALUE: "batch",
         FieldContent.DIGEST: "inputs_key",
     },
-    "MigrationState": {FieldContent.OURS: "unkept"},
+    "MigrationState": {FieldContent.OURS: "unkept unpatched"},
     "Usage": {FieldContent.NAME: "meters", FieldContent.TEXT: "input_hash"},
     "AttemptOccupancy": {FieldContent.NAME: "kind"},
     "ResourceSize": {FieldContent.NAME: "counts"},
