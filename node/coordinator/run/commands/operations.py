@@ -40,15 +40,12 @@ from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.retries.retry_tracking import resolved_by_person, retried_by_person
 from node.coordinator.run.retries.revival import revive, why_trigger_refuses, why_values_are_gone
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
-from node.coordinator.state.executions.deadletters import BY_POLICY
-from node.schema.feature_levels import LEVEL_0_24
-from node.coordinator.state.executions.execution import Execution
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
-from node.coordinator.state.executions.deadletters import PAUSE
+from node.coordinator.state.executions.deadletters import BY_POLICY, PAUSE
 from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, decode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.key_index import business_key_of
@@ -97,7 +94,9 @@ class Pause(_OperatorCommand, frozen=True, tag=30):
 def _ends_with_a_fix(t: Transition, x: Execution) -> bool:
     """Return whether a migration would end the execution's pause. An operator's pause then replaces it."""
     is_automatic = x.paused is not None and x.paused.by == BY_POLICY
-    return is_automatic and t.state.level >= LEVEL_0_24 and t.state.deadletters.function_fault(x.id) is not None
+    return (
+        is_automatic and t.state.level >= LEVEL_0_24 and t.state.deadletters.function_fault(x.id) is not None
+    )
 
 
 class Resume(_OperatorCommand, frozen=True, tag=31):
