@@ -183,7 +183,7 @@ def test_a_nondeterministic_function_is_explained_and_rescued_by_a_migration(nod
 
     fixed = SHOP.replace("str(os.path.exists(path))", '"False"').replace('"old"', '"new"')
     deploy(client, fixed, version="2")
-    assert node.cli("workflows", "migrate", "unstable", id, "--to", "live").returncode == 0
+    assert node.cli("workflows", "migrate", "unstable", "--paused").returncode == 0
     assert client.wait(id).final_output == "new"
 
 

@@ -95,7 +95,7 @@ class MigrationResponse(Struct, frozen=True, kw_only=True):
     reason: str
     started_at: Timestamp
     ended_at: NullIfEmpty[Timestamp]
-    outcome: Annotated[str, Doc("Why the migration was stopped.")]
+    outcome: Annotated[str, Doc("Why the migration was stopped, or why a dry run is incomplete.")]
     total: Count
     moved: Annotated[Count, Doc("Executions migrated. In a dry run, those that could be migrated.")]
     refused: Count

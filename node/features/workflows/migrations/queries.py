@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -42,6 +43,8 @@ migration_named_max: Final = 1000
 """The most executions that a request or a dry run lists by ID."""
 _YIELD_INTERVAL_S: Final = 0.001
 """The interval at which a dry run yields to the event loop."""
+_REPLAYS_S_MAX: Final = 12.0
+"""The time after which the dry run of a code workflow stops. It must end before a forwarded request times out."""
 
 
 class MigrationRequest(Struct, frozen=True, array_like=True):
@@ -78,8 +81,14 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
         row, target = await _plan_migration(leader, "", self.wanted)
         preparer, paused, yielded_at = MigrationPreparer(leader, target), 0, leader.clock.monotonic()
         counts, movable = MigrationCounts(), list[str]()
+        has_code = leader.state.definitions[target].program.function_segment >= 0
+        deadline = yielded_at + (_REPLAYS_S_MAX if has_code else math.inf)
         async for pending in pending_executions(leader, own_tenant(), row):
-            id = pending.id
+            id, checked = pending.id, counts.moved + counts.refused
+            if checked and leader.clock.monotonic() > deadline:
+                total = await count_pending(leader, own_tenant(), row)
+                row = replace(row, outcome=f"only the oldest {checked:,} of {total:,} were checked in time")
+                break
             if leader.clock.monotonic() - yielded_at > _YIELD_INTERVAL_S:
                 await asyncio.sleep(0)
                 yielded_at = leader.clock.monotonic()

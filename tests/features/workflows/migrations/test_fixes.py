@@ -6,6 +6,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.features.workflows.migrations import queries
 from tests.features.triggers.test_webhooks import send
 from tests.waiting import eventually
 from thaiyyal import ApiError
@@ -158,7 +159,7 @@ def test_the_reports_of_a_bug_quote_no_personal_data(project):
 
 
 @pytest.mark.timeout(300)
-def test_two_thousand_paused_executions_continue(project):
+def test_two_thousand_paused_executions_continue(project, monkeypatch):
     async def start_all():
         async with project.node.async_client() as client:
             for _ in range(20):
@@ -170,7 +171,9 @@ def test_two_thousand_paused_executions_continue(project):
         lambda: [each["waiting"] for each in project.blockers("many")] == [2000], every_s=1, what="the pauses"
     )
     project.deploy(billing("many", {"gold": 1}))
-    assert "2,000 of 2,000 can move" in project.cli("workflows", "migrate", "many", "--paused", "--dry-run")
+    monkeypatch.setattr(queries, "_REPLAYS_S_MAX", 0.0)
+    preview = project.cli("workflows", "migrate", "many", "--paused", "--dry-run")
+    assert "1 of 1 can move to version 2; only the oldest 1 of 2,000" in preview
     assert "2,000 of 2,000 moved" in project.cli("workflows", "migrate", "many", "--paused")
     running = project.node.parts.voter.coordinator.state.executions
     eventually(lambda: all(x.workflow_id != "many" for x in list(running.awake.values())), what="their ends")

@@ -1,9 +1,11 @@
 """Restarts that continue on another version, on a real node."""
 
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 
+from node.features.workflows.migrations.background import Migrator
 from tests.support.nodes.embedded_node import run_cli
 from tests.waiting import eventually
 from thaiyyal import ApiError
@@ -183,6 +185,17 @@ def test_a_mark_is_passed_on_until_a_successor_fits(project):
     )
     project.client.register_workflow(graph("passed", "newest"))
     assert project.restart(stayed.id).workflow_version == 4
+
+
+def test_an_execution_that_restarts_before_a_running_migration_marks_it_moves_too(project, monkeypatch):
+    project.client.register_workflow(graph("early", "old"))
+    id = project.start("early")
+    project.client.register_workflow(graph("early", "new"))
+    monkeypatch.setattr(Migrator, "_advance", AsyncMock(return_value=False))
+    migration = project.client.migrations.start("early", at_restart=True)
+    assert project.restart(id).workflow_version == 2
+    assert project.events(id, "restart_version_set") == []
+    project.client.migrations.stop("early", migration.id)
 
 
 def test_chains_follow_their_side_of_a_canary_release_and_its_rollback(project):
