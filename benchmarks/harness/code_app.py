@@ -1,4 +1,4 @@
-"""W2 and W3 as workflow functions with three kinds of steps, and a long chain of calls.
+"""W2 and W3 as workflow functions with three kinds of steps, a long chain of calls, and a counter with handlers.
 
 `code_workloads.py` deploys this file as part of a project.
 """
@@ -74,3 +74,27 @@ async def long_chain(ctx: WorkflowContext, marks: list[int]) -> list[float]:
         if await ctx.call(add_one, number=number) in marks:
             times.append(ctx.now().timestamp())
     return times
+
+
+@workflow("counter")
+async def counter(ctx: WorkflowContext) -> None:
+    """Hold a number that updates change and a query reads."""
+    count = 0
+
+    @ctx.query
+    def total() -> int:
+        return count
+
+    @ctx.update
+    def add(amount: int) -> int:
+        nonlocal count
+        count += amount
+        return count
+
+    @ctx.update
+    async def add_with_call() -> int:
+        nonlocal count
+        count = await ctx.call(add_one, number=count)
+        return count
+
+    await ctx.signal("end")
