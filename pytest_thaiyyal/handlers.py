@@ -47,7 +47,7 @@ def run_query(runner: TaskRunner, x: Execution, name: str, payload: bytes) -> An
     plan, history = runner.plans[x.plan], x.calls
     assert history is not None
     assert plan.code_step is not None
-    inputs = bind_inputs(plan.definition, x.context and codec.decode(x.context), is_stored=True)
+    inputs = bind_inputs(plan.definition, codec.decode(x.context) if x.context else None, is_stored=True)
     received = codec.decode(replace(history, events=x.received_events(), session=None).turn_input())
     request = turn_request(plan.steps[plan.code_step].step, x.id, inputs, received)
     request |= {"query": [name, codec.decode(payload)], "new_session": ""}

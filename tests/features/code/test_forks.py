@@ -59,7 +59,7 @@ async def saga(ctx):
     await ctx.call(price, item="tea")
     ctx.undo(mail, "release")
     if await ctx.signal("go") == "fail":
-        raise ValueError
+        raise StepFailed("no")
 
 @step_type("slow", effect="write")
 async def slow(what):

@@ -1,6 +1,7 @@
 """Queries and updates over HTTP, in the real processes of a node."""
 
 import json
+import textwrap
 from concurrent.futures import ThreadPoolExecutor
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -9,7 +10,7 @@ import pytest
 
 from tests.process.privacy.test_encryption import found_in_files
 from tests.support.code_packages import deploy
-from tests.support.nodes.embedded_node import embedded_node
+from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.support.rigs.classification_rig import options, person
 from tests.waiting import eventually
 
@@ -133,7 +134,9 @@ def test_bad_requests_get_their_errors_and_leave_no_history(node, cart):
     send(node, f"{cart}/updates/add", payload="tea")
     eventually(lambda: node.request("GET", f"/v1/executions/{cart}")["status"] == "waiting", what="the wait")
     before = node.request("GET", f"/v1/executions/{cart}/history")
-    assert [each["data"]["name"] for each in before["events"] if each["type"] == "update_accepted"] == ["add"]
+    assert [each["detail"]["name"] for each in before["events"] if each["type"] == "update_accepted"] == [
+        "add"
+    ]
     assert send(node, f"{cart}/updates/add", payload="tea") == (422, "update_rejected")
     assert send(node, f"{cart}/updates/add", payload=7) == (422, "payload_invalid")
     assert send(node, f"{cart}/updates/ad") == (422, "handler_unknown")
@@ -199,3 +202,23 @@ def test_classified_payloads_replies_and_results_are_masked_and_encrypted(node):
     with raised.value as refusal:
         assert "Elm" not in f"{seen} {refusal.read()}"
     assert found_in_files(node.data_dir, "Elm Street") == []
+
+
+def test_a_fork_and_a_local_replay_repeat_the_handlers(node, cart, tmp_path, monkeypatch):
+    for item in ("tea", "tea", "cup"):
+        send(node, f"{cart}/updates/add", payload=item)
+    send(node, f"{cart}/signals/open")
+    send(node, f"{cart}/signals/do", payload="end")
+    id = node.request("GET", f"/v1/executions/{cart}?wait_s=30")["id"]
+    with node.client() as client:
+        fork = client.fork(id, "do").id
+        (tmp_path / "cart.tnx").write_bytes(client.debug_bundle(id, values=["*"]))
+    assert send(node, f"{fork}/updates/add", payload="pot") == (200, 3)
+    assert send(node, f"{fork}/queries/contents") == (200, ["tea", "cup", "pot"])
+    assert node.request("GET", f"/v1/executions/{fork}/why")["summary"].endswith(
+        "for update add, update slow or signal open"
+    )
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "shop.py").write_text(textwrap.dedent(CART))
+    done = run_cli("debug", "replay", "cart.tnx", "--load", "shop", "--jobs", "1", "--json")
+    assert [each["differences"] for each in json.loads(done.stdout)["executions"]] == [[]]

@@ -368,3 +368,82 @@ def test_only_the_writes_that_lose_after_a_migration_to_version_2_are_compensate
     driver.report(write)
     driver.result()
     assert driver.written == ["lost", "later", "later"]
+
+
+MONTHS = """
+for month in range(3):
+    await ctx.signal("month")
+    {}
+    await ctx.call(write, f"charge {{month}}")
+"""
+PATCHED = MONTHS.format('if ctx.patched("mail"): await ctx.call(write, f"mail {month}")')
+
+
+def next_month(driver):
+    driver.turns.discard_idle(0)
+    driver.signal("month")
+    driver.run()
+
+
+def test_a_patch_is_false_for_the_old_history_and_true_afterwards(started):
+    migrator, driver = started(MONTHS.format(""))
+    next_month(driver)
+    unconditional = MONTHS.format('await ctx.call(write, f"mail {month}")')
+    assert migrator.migrate(unconditional).reason == "replay_differs"
+    assert migrator.migrate(PATCHED) is None
+    next_month(driver)
+    next_month(driver)
+    assert driver.written == ["charge 0", "mail 1", "charge 1", "mail 2", "charge 2"]
+
+
+def test_a_patch_that_was_always_true_can_be_removed(started):
+    migrator, driver = started(PATCHED)
+    next_month(driver)
+    assert migrator.migrate(MONTHS.format('await ctx.call(write, f"mail {month}")')) is None
+    next_month(driver)
+    assert driver.written == ["mail 0", "charge 0", "mail 1", "charge 1"]
+
+
+HANDLER = """
+seen = []
+@ctx.update
+async def add(what):
+    seen.append(await ctx.call(write, what))
+    return {}
+await ctx.wait_until(lambda: len(seen) == 2)
+return seen
+"""
+
+
+def update(driver, what):
+    driver.apply(c.PostUpdate(ROOT, "add", value(what), what, migrations=times_migrated(driver.root)))
+    driver.run()
+
+
+def test_fixed_code_answers_the_updates_that_a_bug_has_left_pending(started):
+    migrator, driver = started(HANDLER.format("{}[what]"))
+    update(driver, "a")
+    update(driver, "b")
+    assert [each.status for each in driver.root.mailbox.updates.values()] == ["running", "waiting"]
+    assert migrator.migrate(HANDLER.format("what")) is None
+    assert (driver.result(), driver.written) == (["wrote a", "wrote b"], ["a", "b"])
+    assert [codec.decode(each.reply)["item"] for each in driver.root.mailbox.updates.values()] == ["a", "b"]
+    driver.check_recordings()
+
+
+def test_code_that_rejects_or_lacks_an_accepted_update_is_refused(started):
+    migrator, driver = started(HANDLER.format("what"))
+    update(driver, "a")
+    rejects = HANDLER.format("what").replace("    seen.append", "    assert what != 'a'\n    seen.append")
+    assert migrator.migrate(rejects).reason == "replay_differs"
+    assert migrator.migrate(HANDLER.format("what").replace("def add", "def other")).reason == "replay_differs"
+
+
+def test_a_new_handler_gets_the_buffered_signals(started):
+    migrator, driver = started('await ctx.signal("go")\nreturn await ctx.signal("note")')
+    driver.signal("note", "early")
+    new = 'seen = []\n@ctx.on_signal\ndef note(text): seen.append(text)\nawait ctx.signal("go")\nreturn seen'
+    assert migrator.migrate(new) is None
+    driver.run()
+    driver.signal("go")
+    assert driver.result() == ["early"]

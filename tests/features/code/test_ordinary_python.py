@@ -90,7 +90,7 @@ RECORDS = {
     "model": "class Booking(pydantic.BaseModel):\n    id: object = pydantic.Field(default_factory={})\n",
 }
 BUILDS = """
-@workflow
+@workflow(policy={"on_bug": "fail"})
 async def main(ctx):
     await ctx.call(write, Booking(id=1).id)
     try:

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.shard("code-features"), pytest.mark.timeout(240)]
 
 SHOP = """
     import asyncio, time
-    from thaiyyal import CallFailed, step_type, workflow
+    from thaiyyal import CallFailed, StepFailed, step_type, workflow
 
     @step_type("work", effect="read")
     async def work(seconds: float, ctx, customer: str = "") -> list[float]:
@@ -86,7 +86,7 @@ SHOP = """
 
     @workflow(policy={"on_failure": "alert"})
     async def fails(ctx):
-        raise ValueError("no")
+        raise StepFailed("no")
 
     @workflow
     async def alert(ctx, execution_id: str, error: dict):
@@ -264,7 +264,7 @@ def test_a_function_is_not_published_as_a_template(node, tmp_path):
 
 BANK = """
     import json, os, urllib.request
-    from thaiyyal import CallFailed, Connection, Secret, step_type, workflow
+    from thaiyyal import CallFailed, Connection, Secret, StepFailed, step_type, workflow
 
     class Bank(Connection):
         token: Secret
@@ -308,7 +308,7 @@ BANK = """
         paired = ctx.with_policy(undo=recall)
         await paired.call("sqlite.query", connection="db", sql="select %(url)s", parameters={"url": url})
         await paired.call("http", method="POST", url=url, body={"key": "{{ secrets.key }}", "note": note})
-        raise ValueError
+        raise StepFailed("no")
 
     @workflow
     async def reach(ctx, url: str):

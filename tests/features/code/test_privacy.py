@@ -64,23 +64,23 @@ SHOP = """
     async def inner(ctx, text: str):
         return text
 
-    @workflow(subject="inputs.who", classes={"who": "personal"})
+    @workflow(subject="inputs.who", classes={"who": "personal"}, policy={"on_bug": "fail"})
     async def of_input(ctx, who: str, replays: bool):
         await spread(ctx, who, replays)
 
-    @workflow(classes={"lookup": "personal"})
+    @workflow(classes={"lookup": "personal"}, policy={"on_bug": "fail"})
     async def of_result(ctx, backwards: str, replays: bool):
         await ctx.call(echo, text="public")
         await spread(ctx, await ctx.call(lookup, backwards=backwards), replays)
 
-    @workflow(classes={"refuse": "personal"})
+    @workflow(classes={"refuse": "personal"}, policy={"on_bug": "fail"})
     async def of_failure(ctx, backwards: str, replays: bool):
         try:
             await ctx.call(refuse, backwards=backwards)
         except CallFailed as error:
             await spread(ctx, error.message.split()[-1], replays)
 
-    @workflow(classes={"name": "personal"})
+    @workflow(classes={"name": "personal"}, policy={"on_bug": "fail"})
     async def of_signal(ctx, backwards: str, replays: bool):
         await spread(ctx, await ctx.signal("name"), replays)
 

@@ -57,7 +57,7 @@ async def order(ctx, items: list[str], fails: bool = False) -> str:
         pass
     shipped = await ctx.child(ship, receipt=receipt)
     if fails:
-        raise ValueError("too late")
+        raise StepFailed("too late")
     return shipped
 """
 ITEMS = ["tea", "plugh", "milk", "rice", "oats", "salt", "flour", "sugar"]

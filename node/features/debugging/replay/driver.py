@@ -395,8 +395,7 @@ class ReplayDriver:
             node, held_us = getattr(move, "node", None), getattr(move, "held_us", 0)
             heartbeat = context.session.decryptor.value(getattr(move, "heartbeat", None))
             if key[1] == context.definition.program.function_segment and not replayed.is_interrupted:
-                assert self.x.calls is not None
-                replayed.result = run_turn(context, replayed, self.x.calls)
+                replayed.result = run_turn(context, replayed, self.x)
             event_at = getattr(move, "event_at", None) if self._is_on_time else None
             self.apply_command(c.Completed(*key, replayed.result, heartbeat, node, held_us, event_at))
             if replayed.result.wait is not None:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.executions.call_history import CallHistory
+from node.coordinator.run.calls.turn_inputs import turn_input_of
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.mailbox import Message
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.outcomes import run_synchronously
 from node.features.debugging.replay.tasks import ReplayedTask, renumber_result
@@ -39,21 +42,26 @@ def match_turn(context: ReplayContext, task: Task) -> ReplayedTask:
     return ReplayedTask(task, recorded, position, report, is_interrupted=bool(report.interruption))
 
 
-def run_turn(context: ReplayContext, turn: ReplayedTask, history: CallHistory) -> SegmentResult:
+def run_turn(context: ReplayContext, turn: ReplayedTask, x: Execution) -> SegmentResult:
     """Return the result of a turn that is being reported. Without local code, that is the recorded result.
 
     The function runs only now, so that it receives the same events as in the recorded turn.
     """
-    recorded, events = turn.result, history.events
+    recorded, history, box = turn.result, x.calls, x.mailbox
+    assert history is not None
     if context.function is None or (recorded.spawn is not None and recorded.spawn.carry is None):
         return recorded
-    if (
-        recorded.spawn is not None
-        and recorded.spawn.turn
-        and recorded.spawn.turn.received >= history.received
-    ):
-        events = events[: recorded.spawn.turn.received]
-    result = _run(context, replace(turn.task, resume=replace(history, events=events).turn_input()))
+    if (was := recorded.spawn and recorded.spawn.turn) and was.received >= history.received:
+        history = replace(
+            history, events=history.events[: was.received - sum([at >= 0 for _, at in was.messages])]
+        )
+        box = box and replace(
+            box, waiting=list(_oldest(box.waiting, Counter(name for name, _ in was.messages)))
+        )
+    resume = turn_input_of(
+        replace(x, calls=history, mailbox=box), context.definition.program, turn.task.level
+    )
+    result = _run(context, replace(turn.task, resume=resume))
     context.session.spend(sum(map(len, result.spawn.items if result.spawn else result.outputs.values())))
     if result.error is not None and (turn.report is None or recorded.error is None):
         step = context.definition.plan.segments[turn.task.segment].steps[0]
@@ -61,6 +69,13 @@ def run_turn(context: ReplayContext, turn: ReplayedTask, history: CallHistory) -
             "other_result", step, (), turn.position, text=f"would fail: {result.error.message}"
         )
     return result
+
+
+def _oldest(messages: list[Message], counts: Counter[str]) -> Iterator[Message]:
+    for message in messages:
+        counts[message.name] -= 1
+        if counts[message.name] >= 0:
+            yield message
 
 
 def _run(context: ReplayContext, task: Task) -> SegmentResult:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
+
 from msgspec.structs import replace
 
 from node.coordinator.run.apply import outstanding
@@ -128,6 +130,7 @@ def _inherit(t: Transition, context: ReplayContext, x: Execution, first: Executi
     elif not first.business_key:
         return
     decrypt = context.session.decryptor.value
+    x.mailbox, x.has_written = deepcopy(first.mailbox), first.has_written
     x.signals = first.signals and {name: list(map(decrypt, queue)) for name, queue in first.signals.items()}
     t.count_bytes(x, sum([len(each) for queue in (x.signals or {}).values() for each in queue]))
 

@@ -67,8 +67,12 @@ class RecordReencryptor:
             wanted += [
                 (event.value, step.brings)
                 for event in history.events
-                if event.kind == EventKind.RESULT
-                and (step := self._by_id.get(history.calls[event.call].step))
+                if (event.message or event.kind == EventKind.RESULT)
+                and (
+                    step := self._by_id.get(
+                        event.message[0] if event.message else history.calls[event.call].step
+                    )
+                )
             ]
         for value, classes in wanted:
             if not await self._reencryptor.has_classes(value, classes):
@@ -128,6 +132,8 @@ class RecordReencryptor:
             await self._encrypt_saga(x.saga)
         if x.calls is not None:
             await self._encrypt_history(x.calls)
+        for update in x.mailbox.updates.values() if x.mailbox is not None else ():
+            update.reply = update.reply and await self._encrypt_item(update.reply, recipe.classes)
         for write in x.retry_state.lost_writes.values() if x.retry_state is not None else ():
             write.is_unencrypted = not write.arrived_at
             write.result = write.result and await self._encrypt_late_result(write.result)
@@ -215,6 +221,10 @@ class RecordReencryptor:
                 classes = step.result if step and event.kind == EventKind.RESULT else every
                 history.events[at] = replace(
                     event, value=await reencryptor.reencrypt_value(event.value, classes)
+                )
+            elif event.message is not None:
+                history.events[at] = replace(
+                    event, value=await reencryptor.reencrypt_value(event.value, every)
                 )
         history.generated = [
             replace(each, item=await self._encrypt_item(each.item, every)) for each in history.generated

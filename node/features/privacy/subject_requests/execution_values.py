@@ -135,6 +135,13 @@ def located_values_of(
         yield LocatedValue("state", "", x.shared)
     for name, queue in (x.signals or {}).items():
         yield from (LocatedValue("signal", name, value) for value in queue)
+    for update in x.mailbox.updates.values() if x.mailbox is not None else ():
+        fields = fields_of(update.reply) if update.reply else None
+        yield from (
+            LocatedValue("result", update.name, each)
+            for name, each in fields or ()
+            if text_of_element(name) == "item"
+        )
     for approval in x.closed or ():
         yield from _approval_values(approval, _step_of(plan, approval.segment))
     for entry in x.saga.entries() if x.saga is not None else ():
@@ -208,7 +215,7 @@ def _in_arrays(
 
 
 def _history_values(history: CallHistory) -> Iterator[LocatedValue]:
-    """Yield the arguments, results and errors of a function's calls, and its generated values."""
+    """Yield the arguments, results and errors of a function's calls, its messages and its generated values."""
     for each in history.generated:
         fields = fields_of(each.item) or ()
         yield from (
@@ -222,6 +229,8 @@ def _history_values(history: CallHistory) -> Iterator[LocatedValue]:
         if event.kind in (EventKind.RESULT, EventKind.FAILURE):
             place = "result" if event.kind == EventKind.RESULT else "error"
             yield LocatedValue(place, history.calls[event.call].step, event.value, (event.call,), event.at)
+        elif event.message is not None:
+            yield LocatedValue("signal", event.message[0], event.value, (), event.at)
 
 
 def _approval_values(approval: ApprovalRequest, step: str) -> Iterator[LocatedValue]:

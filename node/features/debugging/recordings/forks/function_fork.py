@@ -145,9 +145,12 @@ class FunctionFork:
         found.events = [
             event
             for at, event in enumerate(found.events)
-            if event.call != repeats
-            and self._type(found.calls[event.call])
-            not in (("restart",) if at < point else ("restart", "delay"))
+            if event.message is not None
+            or (
+                event.call != repeats
+                and self._type(found.calls[event.call])
+                not in (("restart",) if at < point else ("restart", "delay"))
+            )
         ]
         found.received = min(found.received, len(found.events))
         if repeats is not None and 0 <= repeats < len(found.calls):
@@ -218,7 +221,11 @@ class FunctionFork:
         """Yield the reused decisions and children that had ended before the function made a call with a new result."""
         calls = self.history.calls
         for at, event in enumerate(self.history.events):
-            if event.call in self._given or self._type(calls[event.call]) not in (APPROVAL, _CHILD):
+            if (
+                event.message
+                or event.call in self._given
+                or self._type(calls[event.call]) not in (APPROVAL, _CHILD)
+            ):
                 continue
             seen = [number for number in sorted(self._given) if calls[number].after <= at]
             if has_other_inputs or seen:
@@ -231,7 +238,9 @@ class FunctionFork:
     def reused(self) -> list[ReusedResult]:
         """List the reused results and handled failures. None is stale, because its call has the same arguments."""
         calls = self.history.calls
-        ended = sorted(event.call for event in self.history.events if event.kind != EventKind.STOPPED)
+        ended = sorted(
+            event.call for event in self.history.events if event.kind in (EventKind.RESULT, EventKind.FAILURE)
+        )
         return [ReusedResult(calls[each].step, (each,), [], each in self._given) for each in ended]
 
     def upcoming(self) -> tuple[list[UpcomingStep], list[RepeatedWrite]]:
