@@ -8,17 +8,21 @@ from __future__ import annotations
 import ast
 import asyncio
 import contextlib
+import sys
 from collections.abc import Iterator
 from functools import lru_cache
 from types import FrameType
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_sites import CallSites
 from thaiyyal.workflows.errors import CallFailed
 from thaiyyal.workflows.event_loop import WorkflowLoop
-from thaiyyal.workflows.failures import RestartRequested
+from thaiyyal.workflows.failures import RestartRequested, failure_of
 from thaiyyal.workflows.sources import THAIYYAL_FOLDER, UNKNOWN, FunctionSource, last_name
+
+if TYPE_CHECKING:
+    from thaiyyal.workflows.function_run import FunctionRun
 
 _CODES: Final = frozenset(
     {
@@ -36,6 +40,42 @@ class FunctionBug(StepFailed):
     """Ends a turn without applying it, because a bug pauses the execution."""
 
 
+class BugPause:
+    """Stops one function at a bug, if that pauses its execution."""
+
+    def __init__(self, run: FunctionRun) -> None:
+        self._run = run
+        self.rule = ""  # The `on_bug` of the latest request (turns.py).
+        self.has_registered = False  # a compensation
+        self._is_failing = False  # A bug has not paused the function, which is now unwinding.
+        self.found: FunctionBug | None = None
+
+    def judge(
+        self, error: BaseException | None, *, is_of_task: bool = False, is_located: bool = False
+    ) -> None:
+        """Judge the exception that will end the function. If it `is_located`, its message has the source line."""
+        if error is None or not is_bug(error):
+            return
+        run, applies = (
+            self._run,
+            self.rule == "pause" or (self.rule == "pause_after_undo" and self.has_registered),
+        )
+        if applies and run.is_live and not (self._is_failing or run.is_unwinding):
+            failure, trace = failure_of(error, run.sites, is_of_task=is_of_task)
+            if trace:
+                run.report_log("stderr", trace, {})
+            self.found = FunctionBug(str(error) if is_located else failure.message, code=failure.code)
+            run.stop()
+        self._is_failing = True
+
+    def judge_early(self, handled: BaseException) -> None:
+        """Judge an exception before the cleanup that it has started makes a call, which fixed code would not make."""
+        run = self._run
+        ends_function = asyncio.current_task() in (run.main, *(each.task for each in run.handlers.running))
+        if ends_function and is_bug(handled) and _will_escape(handled, sys._getframe(), run.sites):
+            self.judge(handled)
+
+
 def is_bug(error: BaseException | None) -> bool:
     """Return whether an exception is unexpected, unlike a failed call, a `StepFailed` or an expired timeout."""
     if isinstance(error, BaseExceptionGroup):
@@ -47,7 +87,7 @@ def is_bug(error: BaseException | None) -> bool:
     )
 
 
-def will_escape(error: BaseException, frame: FrameType | None, sites: CallSites) -> bool:
+def _will_escape(error: BaseException, frame: FrameType | None, sites: CallSites) -> bool:
     """Return whether the source shows that no frame of the current task will catch the exception that it handles.
 
     The task is then in a `finally` block, or in an `except` block that raises the exception again.

@@ -22,7 +22,7 @@ from typing import Any, Final, NoReturn
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.asyncio_rules import OLD_BUILTINS
-from thaiyyal.workflows.bugs import FunctionBug, is_bug, will_escape
+from thaiyyal.workflows.bugs import BugPause
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
@@ -33,6 +33,7 @@ from thaiyyal.workflows.failures import RestartRequested, failed_events, failure
 from thaiyyal.workflows.guards import Guards
 from thaiyyal.workflows.handlers.conditions import Conditions, current_handler
 from thaiyyal.workflows.handlers.hold import EndedTooEarly, Hold, hold_mark
+from thaiyyal.workflows.handlers.intake import MessageIntake
 from thaiyyal.workflows.handlers.running import Handlers, RunningHandler
 from thaiyyal.workflows.hidden_calls import imported_names, watcher
 from thaiyyal.workflows.repeated_writes import RepeatedWrites
@@ -104,11 +105,7 @@ class FunctionRun:
         self.failure: StepFailed | None = None
         self.failed_at = 0
         self._mismatch = ""
-        self.on_bug = ""
-        """The latest `on_bug` of a request (turns.py)."""
-        self._has_registered = False
-        self._is_failing = False  # A bug has not paused the function, which is now unwinding.
-        self._bug: FunctionBug | None = None
+        self.bugs: Final = BugPause(self)
         self.unpatched: Final[dict[str, None]] = {}
         """The names for which `ctx.patched` has returned False."""
         self._load_error: Exception | None = None
@@ -139,10 +136,7 @@ class FunctionRun:
         self.handlers: Final = Handlers(self)
         self._hold: Final = Hold(self.loop)
         self._ends_too_early = self._is_inspected = False
-        self._messages = 0
-        self.new_messages: list[list[Any]] = []
-        self.held_when_spoiled: list[int] | None = None
-        """The held signals, once a rejected update may have changed the function. It must then be discarded."""
+        self.intake: Final = MessageIntake(self)
 
     # ---- turns
 
@@ -161,23 +155,23 @@ class FunctionRun:
         with self._new_guards() as guards:
             if self.main is None:
                 self.main = self.loop.create_task(self._run(make_context(self)), context=self.context)
-                self._run_until_idle()
+                self.run_until_idle()
             for kind, number, at, value in events:
-                if waiting and self.received >= self._recorded_events and not self._take(waiting, at):
+                if waiting and self.received >= self._recorded_events and not self.intake.take(waiting, at):
                     break
-                can_start = kind == MESSAGE and self.handlers.can_start(number[0])
-                self._begin_event(at, (kind, number))
                 value = guards.load(value) if callable(value) else value
                 if kind == MESSAGE:
-                    self._replay_message(number[0], number[1], value, can_start=can_start)
-                elif self._is_held(number):
+                    self.intake.replay(number[0], number[1], at, value)
+                    continue
+                self.begin_event(at, (kind, number))
+                if self._is_held(number):
                     self._hold.events.append((kind, number, value))
                 else:
                     self._receive(kind, number, value)
-                self._run_until_idle()
+                self.run_until_idle()
             else:
                 if waiting:
-                    self._take(waiting, math.inf)
+                    self.intake.take(waiting, math.inf)
         self._log = None
 
     def _new_guards(self) -> Guards:
@@ -187,7 +181,8 @@ class FunctionRun:
         self._guards = Guards(self.loop, self._interrupt, patches, watch)
         return self._guards
 
-    def _begin_event(self, at: float, cause: object) -> None:
+    def begin_event(self, at: float, cause: object) -> None:
+        """Count an event that arrived at the time `at`. `cause` identifies it in a repeated turn."""
         self._guards.progress()
         self.received += 1
         self.loop.now = max(self.loop.now, at - self.started_at)
@@ -252,7 +247,8 @@ class FunctionRun:
             references.clear()
         gc.collect()
 
-    def _run_until_idle(self) -> None:
+    def run_until_idle(self) -> None:
+        """Run the function until it waits, and check it. Raises like `advance`."""
         try:
             self._settle()
             self.activity.forgotten.report()
@@ -260,7 +256,7 @@ class FunctionRun:
             if main and self.supervisor.should_interrupt(
                 is_stuck=not (self.open or self.handlers.is_listening), is_cancelled=self._is_cancelled
             ):
-                self._judge(self.supervisor.raised, is_of_task=True)
+                self.bugs.judge(self.supervisor.raised, is_of_task=True)
                 self.activity.is_ending = True
                 main.cancel()
                 self._settle()
@@ -270,7 +266,7 @@ class FunctionRun:
             raise self._load_error
         if self._ends_too_early:
             raise EndedTooEarly(self.received)
-        if not (self.open or self.outcome or self._mismatch or self._bug or self.handlers.is_listening):
+        if not (self.open or self.outcome or self._mismatch or self.bugs.found or self.handlers.is_listening):
             text = (
                 "the function waits for something that can never happen, because none of its calls is running"
             )
@@ -279,8 +275,8 @@ class FunctionRun:
             if self.timers.endless_at:
                 text += f"; the duration of the timer at {self.timers.endless_at} must be below 95 years"
             self._abandon(self._waiting_location(), text + self.handlers.stuck_hint(), "deadlock")
-        if self._bug is not None:
-            raise self._bug
+        if self.bugs.found is not None:
+            raise self.bugs.found
         if self.outcome and not self._has_cancelled_calls:
             self._has_cancelled_calls = True
             for number in list(self.open):
@@ -327,11 +323,11 @@ class FunctionRun:
             return
         call = self.open.pop(number, None)
         if call is None:
-            self._differs(self._waiting_location(), f"it has not made call {number}", number)
+            self.differs(self._waiting_location(), f"it has not made call {number}", number)
         elif call.waiter is None:
             return
         elif kind == STOPPED:
-            self._differs(call.location, f"it still waits for call {number}, which it had cancelled", number)
+            self.differs(call.location, f"it still waits for call {number}, which it had cancelled", number)
         elif isinstance(call.waiter, asyncio.Future):
             if kind == RESULT:
                 call.waiter.set_result(value)
@@ -360,41 +356,6 @@ class FunctionRun:
         held = self.activity.held_signals.calls()
         return held + [number for _, number, _ in self._hold.events] if self._hold.events else held
 
-    def _take(self, waiting: list[list[Any]], until: float) -> bool:
-        """Take the messages that arrived up to this time and can start. Return False if the run is then spoiled."""
-        while message := next(
-            (each for each in waiting if each[2] <= until and self.handlers.can_start(each[0])), None
-        ):
-            waiting[:] = [each for each in waiting if each is not message]
-            name, key, at, payload = message
-            counts, held = list(map(len, self.commands())), self.held_signals()
-            before = self.received, self.calls, self._messages, self.loop.now
-            self._begin_event(at, None)
-            handler = self._start_handler(name, key, payload)
-            self.new_messages.append([name, -1 if handler.is_rejected else before[0]])
-            if handler.is_rejected:
-                self.received, self.calls, self._messages, self.loop.now = before
-                for commands, count in zip(self.commands(), counts, strict=True):
-                    del commands[count:]
-                if not handler.has_changed_nothing or self._hold.is_on:
-                    self.held_when_spoiled = held
-                    return False
-            self._run_until_idle()
-        return True
-
-    def _start_handler(self, name: str, key: str, payload: Any) -> RunningHandler:
-        self._messages += 1
-        self._cause = MESSAGE, self._messages
-        return self.handlers.start(name, key, payload)
-
-    def _replay_message(self, name: str, key: str, payload: Any, *, can_start: bool) -> None:
-        site = self.handlers.sites.get(name)
-        location = self.sites.location if site is None else f"{self.sites.own.name_of(site.file)}:{site.line}"
-        if not can_start:
-            self._differs(location, f"it has no handler that can take {name} at this point", None)
-        elif self._start_handler(name, key, payload).is_rejected:
-            self._differs(location, f"it now rejects an update {name} that it had accepted", None)
-
     def _is_held(self, number: int) -> bool:
         call = self.open.get(number) if self._hold.is_on else None
         return call is not None and call.handler is None
@@ -408,7 +369,8 @@ class FunctionRun:
             and not self._is_cancelled
             and self.handlers.is_busy()
         ):
-            self._ends_too_early = self._is_abandoned = self.loop.is_stopped = True
+            self._ends_too_early = True
+            self.stop()
             raise _Abandoned
 
     # ---- calls
@@ -447,12 +409,12 @@ class FunctionRun:
             self._recorded[number] = recorded
             now, before = describe_call(step, arguments), describe_call(*recorded[:2])
             same = next((at for at, char in enumerate(now) if before[at : at + 1] != char), 0)
-            self._differs(location, f"its call {number} is now {excerpt(now, same)}", number, same)
+            self.differs(location, f"its call {number} is now {excerpt(now, same)}", number, same)
             raise _Abandoned
         elif self.matched is not None:
             self.matched.append([step, location])
         self.calls += 1
-        self._has_registered |= site.method == "undo"
+        self.bugs.has_registered |= site.method == "undo"
         return number
 
     def _recorded_call(self, number: int) -> list[Any]:
@@ -479,7 +441,7 @@ class FunctionRun:
         if self.activity.forgotten.report() and not (self._is_cancelled or self.activity.is_ending):
             return await future  # The function is cancelled instead.
         if (handled := sys.exception()) is not None:
-            self._judge_early(handled)
+            self.bugs.judge_early(handled)
         is_signal = site.type == SIGNAL_TYPE
         if is_signal and self.supervisor.restart:  # The next execution gets the signal.
             return await self.activity.wait_for_call(future, site, location, -1)
@@ -560,8 +522,8 @@ class FunctionRun:
         except BaseException as raised:
             error, self.activity.forgotten.has_unwound = raised, True
         self._has_returned, ended_at = True, self.received - 1
-        self._judge(error)
-        if self.handlers.running and not (self._is_abandoned or self._is_cancelled):
+        self.bugs.judge(error)
+        if self.handlers.running and not self.is_unwinding:
             await self.handlers.finish()
         self.activity.is_ending = True
         if not self._is_abandoned:
@@ -569,7 +531,7 @@ class FunctionRun:
             await self.loop.end_tasks(closes_generators=self.version > 1)
             self.activity.forgotten.function_ended(self.frame)
         error = self.supervisor.final_error(error)
-        self._judge(error, is_of_task=error is self.supervisor.raised)
+        self.bugs.judge(error, is_of_task=error is self.supervisor.raised)
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
         self.new_cut_offs = self.activity.cut_offs() if self.is_live else []
         for number in reversed(self.activity.held_signals.calls()) if error is None or restart else ():
@@ -595,9 +557,9 @@ class FunctionRun:
     def _abandon(self, location: str, text: str, code: str) -> None:
         """Fail the function without running any more of its code."""
         failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
-        if not self.outcome and is_bug(failure) and self._pauses():
-            self._bug = FunctionBug(failure.message, code=code, retryable=False)
-        self._is_abandoned = self.loop.is_stopped = True
+        if not self.outcome:
+            self.bugs.judge(failure, is_located=True)
+        self.stop()
         if not self.outcome:
             self.outcome, self.failed_at, self.failure = "failed", self.received - 1, failure
 
@@ -618,33 +580,14 @@ class FunctionRun:
         if frame is not None:  # Otherwise the function has already been left.
             raise _Abandoned
 
-    # ---- bugs
+    @property
+    def is_unwinding(self) -> bool:
+        """Whether the function is cancelled or abandoned."""
+        return self._is_cancelled or self._is_abandoned
 
-    def _pauses(self) -> bool:
-        """Return whether a bug pauses the execution now."""
-        return (
-            (self.on_bug == "pause" or (self.on_bug == "pause_after_undo" and self._has_registered))
-            and self.is_live
-            and not (self._is_failing or self._is_cancelled or self._is_abandoned)
-        )
-
-    def _judge(self, error: BaseException | None, *, is_of_task: bool = False) -> None:
-        """Stop the function if the exception that will end it is a bug that pauses the execution."""
-        if error is None or not is_bug(error):
-            return
-        if self._pauses():
-            failure, trace = failure_of(error, self.sites, is_of_task=is_of_task)
-            if trace:
-                self.report_log("stderr", trace, {})
-            self._bug = FunctionBug(failure.message, code=failure.code, retryable=False)
-            self._is_abandoned = self.loop.is_stopped = True
-        self._is_failing = True
-
-    def _judge_early(self, handled: BaseException) -> None:
-        """Judge an exception before the cleanup that it has started makes a call, which fixed code would not make."""
-        ends_function = asyncio.current_task() in (self.main, *(each.task for each in self.handlers.running))
-        if ends_function and is_bug(handled) and will_escape(handled, sys._getframe(), self.sites):
-            self._judge(handled)
+    def stop(self) -> None:
+        """Run no more of the function's code."""
+        self._is_abandoned = self.loop.is_stopped = True
 
     # ---- replay
 
@@ -668,24 +611,25 @@ class FunctionRun:
         may_end = self._has_recorded_end or (self._is_fork and self.received == self._recorded_events)
         if self.outcome and not may_end:
             text = f"it now fails with {self.failure.message!r}" if self.failure else "it now ends early"
-            self._differs(self.sites.location, text, self.calls if self.calls < len(self._recorded) else None)
+            self.differs(self.sites.location, text, self.calls if self.calls < len(self._recorded) else None)
         if self.received < self._recorded_events:
             return
         if self.calls < len(self._recorded):
-            self._differs(self._waiting_location(), f"it has not made call {self.calls}", self.calls)
+            self.differs(self._waiting_location(), f"it has not made call {self.calls}", self.calls)
         for number, recorded in enumerate(self._recorded):
             if recorded[3] and number in self.open and number not in self._cancelled:
-                self._differs(
+                self.differs(
                     self.open[number].location,
                     f"it still waits for call {number}, which it had cancelled",
                     number,
                 )
         self._recorded, self._cancelled = [], set()
 
-    def _differs(self, location: str, text: str, number: int | None, position: int = 0) -> None:
+    def differs(self, location: str, text: str, number: int | None, position: int = 0) -> None:
+        """Stop a replay that differs from its history."""
         if self._mismatch:
             return
-        self._is_abandoned = self.loop.is_stopped = True
+        self.stop()
         self.differs_at = location, -1 if number is None else number
         self._mismatch = f"{location}: {NOT_DETERMINISTIC}: {text}"
         if number is not None and number < len(self._recorded):

@@ -37,7 +37,7 @@ def start_run(
         run = FunctionRun(declared, given, rules)
         for at in holds:
             run.generated.mark(hold_mark(at), at)
-        run.on_bug = given.get("on_bug", "")
+        run.bugs.rule = given.get("on_bug", "")
         run.context.run(prepare, run)
         try:
             run.advance(given["events"], log, WorkflowContext, given.get("messages", ()))

@@ -108,14 +108,14 @@ class TurnHandler:
             if differs is not None:
                 raise differs
             if session is not None:
-                if run.on_bug != "pause":
-                    run.on_bug = request.get("on_bug", "")
+                if run.bugs.rule != "pause":
+                    run.bugs.rule = request.get("on_bug", "")
                 run.advance(request["events"], log, WorkflowContext, request.get("messages", ()))
             for text, cause in run.new_emitted:
                 log(EMIT, text, {"cause": cause})
             run.new_emitted.clear()
             has_commands = run.new_calls or run.new_cancellations or run.new_cut_offs or run.open
-            has_commands = has_commands or run.new_messages or run.handlers.new_replies
+            has_commands = has_commands or run.intake.new or run.handlers.new_replies
             has_commands = has_commands or ([] if knows_outcome else run.generated.new)
             if run.outcome == "completed" and not has_commands:
                 return {"result": run.result}
@@ -153,12 +153,12 @@ class TurnHandler:
             response["policies"], run.new_policies = run.new_policies, []
         run.new_cut_offs = []
         if run.handlers.sites:
-            response |= {"messages": run.new_messages, "blocked": run.handlers.blocked()}
-            run.new_messages = []
+            response |= {"messages": run.intake.new, "blocked": run.handlers.blocked()}
+            run.intake.new = []
         if run.handlers.new_replies:
             response["replies"], run.handlers.new_replies = run.handlers.new_replies, []
-        if run.held_when_spoiled is not None:
-            response |= {"held_signals": run.held_when_spoiled, "is_discarded": True}
+        if run.intake.held_when_spoiled is not None:
+            response |= {"held_signals": run.intake.held_when_spoiled, "is_discarded": True}
             self._sessions.pop(run.execution_id).run.discard()
         if len(self._sessions) > sessions_max:
             self._sessions.pop(next(iter(self._sessions))).run.discard()

@@ -23,7 +23,7 @@ class Shop:
         return await self.ctx.call(write, "a")
 def shop_of(ctx):
     return Shop(ctx)
-@workflow(policy={{"on_bug": "fail"}})
+@workflow(policy={"on_bug": "fail"})
 async def main(ctx, is_last: bool = False):
 """
 ADVICE = "() does nothing unless it is awaited; put `await` before it"

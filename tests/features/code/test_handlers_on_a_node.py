@@ -142,7 +142,10 @@ def test_bad_requests_get_their_errors_and_leave_no_history(node, cart):
     assert send(node, f"{cart}/updates/ad") == (422, "handler_unknown")
     assert send(node, f"{cart}/updates/open") == (422, "handler_unknown")
     assert send(node, f"{cart}/signals/add", payload="x") == (422, "signal_unknown")
-    assert send(node, f"{cart}/signals/add", payload="x", start={}) == (422, "signal_unknown")
+    assert send(node, f"{cart}/signals/add", payload="x", start={"inputs": {"user": cart[5:]}}) == (
+        422,
+        "signal_unknown",
+    )
     assert send(node, f"{cart}/queries/add") == (422, "handler_unknown")
     assert send(node, f"{cart}/queries/contents", payload=1) == (422, "payload_invalid")
     assert send(node, f"{cart}/queries/broken") == (422, "query_failed")
@@ -215,8 +218,9 @@ def test_a_fork_and_a_local_replay_repeat_the_handlers(node, cart, tmp_path, mon
         (tmp_path / "cart.tnx").write_bytes(client.debug_bundle(id, values=["*"]))
     assert send(node, f"{fork}/updates/add", payload="pot") == (200, 3)
     assert send(node, f"{fork}/queries/contents") == (200, ["tea", "cup", "pot"])
-    assert node.request("GET", f"/v1/executions/{fork}/why")["summary"].endswith(
-        "for update add, update slow or signal open"
+    why = f"/v1/executions/{fork}/why"
+    eventually(
+        lambda: "its handlers (add, open, slow)" in str(node.request("GET", why)), what="the explanation"
     )
     monkeypatch.chdir(tmp_path)
     (tmp_path / "shop.py").write_text(textwrap.dedent(CART))

@@ -34,7 +34,7 @@ async def order(ctx):
         raise
     return "old"
 
-@workflow
+@workflow(policy={"on_bug": "fail"})
 async def fails(ctx, what: str, cleans: bool = False):
     try:
         await ctx.call(write, what)

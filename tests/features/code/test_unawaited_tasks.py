@@ -16,7 +16,7 @@ async def listen(ctx):
 async def broken(ctx):
     await ctx.call(read, "before")
     raise KeyError("broken")
-@workflow
+@workflow(policy={"on_bug": "fail"})
 async def main(ctx, is_last: bool = False):
     if is_last:
         return "restarted"

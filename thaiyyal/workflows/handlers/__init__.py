@@ -2,6 +2,7 @@
 
 declared.py      finds the handlers and their types in the source
 side_effects.py  finds the statements of a handler that can change the function's state
+intake.py        takes the waiting messages, and takes back a rejected update
 running.py       starts handlers, and collects their replies
 conditions.py    `ctx.wait_until`
 hold.py          delays the end of a function until its handlers have their results

@@ -99,14 +99,15 @@ class Handlers:
         context.run(current_handler.set, handler)
         self.running[handler] = None
         task = handler.task = loop.create_task(self._handle(handler, payload), context=context)
-        task.is_discarded, task.location = True, self._location(handler.site)
+        task.is_discarded, task.location = True, self.location_of(handler.site)
         loop.run_until_idle(only_first=True)
         handler.has_waited = True
         if handler.is_rejected:  # A replay will not create this task, and sets are ordered by the numbers.
             loop.numbers = itertools.count(first_number)
         return handler
 
-    def _location(self, site: HandlerSite) -> str:
+    def location_of(self, site: HandlerSite) -> str:
+        """Return the source line of a handler, as `file:line`."""
         return f"{self._run.sites.own.name_of(site.file)}:{site.line}"
 
     def arguments(self, site: HandlerSite, payload: Any) -> list[Any]:
@@ -212,7 +213,7 @@ class Handlers:
             ""
             if site is None
             else (
-                f"; no other handler can start while {site.name} ({self._location(site)}) waits, unless one of "
+                f"; no other handler can start while {site.name} ({self.location_of(site)}) waits, unless one of "
                 "them is declared with concurrent=True"
             )
         )

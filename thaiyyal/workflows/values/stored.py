@@ -27,14 +27,14 @@ _SMALL: Final = 1000
 _DEPTH_MAX: Final = 240  # The engine allows 250 levels, and a turn adds a few.
 
 
-def stored_copy(value: Any, what: str, bytes_max: int = bytes_max) -> Any:
-    """Return the value as the engine stores it, or raise `StepFailed`."""
+def stored_copy(value: Any, what: str, limit: int = 0) -> Any:
+    """Return the value as the engine stores it, or raise `StepFailed`. `limit` replaces `bytes_max`."""
     if type(value) is dict and len(value) < _SMALL and _are_simple(value):
         return dict(value)
     try:
         packed = pack(value)
-        if len(packed) > bytes_max:
-            raise NotPlain(f"it has {len(packed)} bytes (limit: {bytes_max}); pass it on in parts")
+        if len(packed) > (limit := limit or bytes_max):
+            raise NotPlain(f"it has {len(packed)} bytes (limit: {limit}); pass it on in parts")
         packed.partition(b"\0")[0].decode()
         copy = unpack(packed)
         if packed.count(b"[") + packed.count(b"{") > _DEPTH_MAX and _is_too_deep(copy):

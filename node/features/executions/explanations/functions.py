@@ -7,6 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.coordinator.operations import StepWaitReason
+from node.coordinator.run.approvals.decisions import format_names
 from node.coordinator.run.calls.events import calls_max
 from node.coordinator.run.calls.history_size import history_bytes_max, inline_size
 from node.coordinator.state.executions.call_history import EventKind
@@ -17,7 +18,7 @@ from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.state import State
 from node.features.executions.explanations.leftovers import describe_call
 from node.features.executions.explanations.wording import format_count
-from node.language.v2.steps.code import bug_summary
+from node.language.v2.steps.code import QUERY, bug_summary
 
 _WAITS_NAMED: Final = 3
 _HISTORY_SHARE_WARNED: Final = 0.5
@@ -58,7 +59,7 @@ def explain_function(state: State, x: Execution, program: Program) -> tuple[str,
 
 
 def _waits(x: Execution, program: Program) -> str:
-    """Name the open calls, with one entry for each source line and kind of wait."""
+    """Name the open calls, with one entry for each source line and kind of wait, and the handlers that can start."""
     waits: dict[tuple[str, str], int] = {}
     for scope in scopes_of(x):
         for attempt in scope.attempts.values() if scope.body == program.call_body else ():
@@ -70,6 +71,11 @@ def _waits(x: Execution, program: Program) -> str:
     ]
     if more := sum(list(waits.values())[_WAITS_NAMED:]):
         named.append(f"for {format_count(more, 'more call')}")
+    box, handlers = x.mailbox, program.plan.message_handlers
+    if box is not None and (
+        ready := [name for name in handlers if handlers[name] != QUERY and name not in box.blocked]
+    ):
+        named.append(f"for a message to one of its handlers ({format_names(sorted(ready))})")
     return ", and ".join(named)
 
 
@@ -117,6 +123,11 @@ def function_reason(state: State, x: Execution, program: Program, attempt: Attem
     if history.to_reopen:
         call = history.calls[history.to_reopen[0]]
         text += f"; {call.step} at {call.location} repeats an abandoned write, and starts once that is compensated"
+    if x.mailbox is not None and (names := sorted({each.name for each in x.mailbox.waiting})):
+        text += (
+            f"; {format_count(len(x.mailbox.waiting), 'message')} for {format_names(names)} must wait until "
+            "the running handler has finished, or until the function has declared their handlers"
+        )
     return StepWaitReason(
         step=step,
         code="calls",
