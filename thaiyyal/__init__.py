@@ -56,6 +56,7 @@ if TYPE_CHECKING:
         Start,
         SyncClient,
         Unreachable,
+        UpdateTimeout,
         WaitTimeout,
     )
     from thaiyyal.workflows.callbacks import Callback
@@ -99,6 +100,7 @@ __all__ = [
     "SyncClient",
     "TriggerContext",
     "Unreachable",
+    "UpdateTimeout",
     "WaitTimeout",
     "WorkflowContext",
     "raw",

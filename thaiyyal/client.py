@@ -58,7 +58,16 @@ from thaiyyal.api.executions.step_logs import StepLine, StepLines, parse_step_li
 from thaiyyal.api.executions.streams import StreamEvent
 from thaiyyal.api.graphql.calls import GraphQLCalls, GraphQLError, GraphQLResponse
 from thaiyyal.api.workflows.names import VersionPin
-from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded, Unreachable, Untrusted
+from thaiyyal.errors import (
+    ApiError,
+    ApprovalRequired,
+    ClientError,
+    HandlerRejected,
+    NotRecorded,
+    Unreachable,
+    Untrusted,
+    UpdateTimeout,
+)
 from thaiyyal.files import File
 from thaiyyal.models import (
     TERMINAL,
@@ -170,6 +179,7 @@ __all__ = [
     "ExpectedTime",
     "GraphQLError",
     "GraphQLResponse",
+    "HandlerRejected",
     "Heartbeat",
     "KeyValueCalls",
     "LateResult",
@@ -189,6 +199,7 @@ __all__ = [
     "SyncKeyValue",
     "Unreachable",
     "Untrusted",
+    "UpdateTimeout",
     "Usage",
     "WaitTimeout",
     "Workflow",

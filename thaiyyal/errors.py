@@ -6,10 +6,14 @@ from collections.abc import Mapping
 from typing import Any
 
 from thaiyyal._transport.failover import parse_failover_hint
+from thaiyyal.workflows.errors import Rejected
 
 
 class ClientError(Exception):
     """The base class of the client's exceptions."""
+
+    update_key: str | None = None
+    """The idempotency key, if the exception comes from an update. Sending the update again with it is safe."""
 
 
 class Unreachable(ClientError):
@@ -76,6 +80,27 @@ class ApiError(ClientError):
         ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")
 
 
+class HandlerRejected(ApiError, Rejected):
+    """Raised if a handler rejects an update or a query. `code` and `message` are those that the handler has chosen."""
+
+    def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
+        ApiError.__init__(self, status, problem)
+        Rejected.__init__(self, self.detail, code=str(self.problems[0]["code"]))
+
+
+class UpdateTimeout(ClientError):
+    """Raised if an update has no reply in time. The update is durable and continues, and `detail` says what delays it.
+
+    To fetch the reply, call `client.update_result(error.execution_id, error.name, error.update_key)`.
+    """
+
+    update_key: str
+
+    def __init__(self, execution_id: str, name: str, key: str, detail: str) -> None:
+        super().__init__(f"update {name} with the idempotency key {key} is still pending: {detail}")
+        self.execution_id, self.name, self.update_key, self.detail = execution_id, name, key, detail
+
+
 class NotRecorded(ApiError):
     """Raised if the recording of an execution does not cover the requested event.
 
@@ -86,3 +111,16 @@ class NotRecorded(ApiError):
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         super().__init__(status, problem)
         self.exact_until: int | None = problem.get("exact_until")
+
+
+def error_of(status: int, problem: Mapping[str, Any]) -> ApiError:
+    """Return the exception for a problem document."""
+    match problem:
+        case {"code": "not_recorded"}:
+            return NotRecorded(status, problem)
+        case {"code": "update_rejected", "problems": [{"code": _}]} | {
+            "code": "update_failed" | "query_failed",
+            "problems": [{"path": "payload", "code": _}],
+        }:
+            return HandlerRejected(status, problem)
+    return ApiError(status, problem)

@@ -719,6 +719,7 @@ _STATE_AFTER = {
     "step_continued": "queued",
     "timer_fired": "running",
     "signal_received": "running",
+    "update_accepted": "running",
     "attempt_failed": "queued",
     "step_dead_lettered": "waiting",
 }
@@ -739,6 +740,8 @@ def event_detail_text(event: Event) -> str:
         message = _continued_note(detail) + (f": {message}" if message else "")
     if message:
         return one_line(str(message))
+    if event.type == "update_accepted":
+        return one_line(str(detail["name"]) + (f" by {detail['by']}" if detail.get("by") else ""))
     if event.type == "step_waiting":
         return _waiting_note(event)
     if event.type == "loop_progress":

@@ -26,7 +26,7 @@ from thaiyyal._transport.payloads import fetch_references, upload_if_large, uplo
 from thaiyyal._transport.receivers import Receivers
 from thaiyyal.api.access.signing import signed_fields
 from thaiyyal.api.approvals.change_requests import ApprovalOptions, ChangeRequestWaiter
-from thaiyyal.api.executions import forks
+from thaiyyal.api.executions import forks, handlers
 from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
 from thaiyyal.api.executions.starts import (
     WAITING_CLIENTS_LIMIT,
@@ -656,22 +656,65 @@ class Client(ClientRequests):
         `execution_id` can be `WORKFLOW/KEY`. With `start`, such as `{"inputs": {…}}`, the workflow is started if no
         execution with that business key can receive the signal. `start` can also have `version`, `priority` and `tags`.
         """
-        url = f"/v1/executions/{_quote_segment(execution_id)}/signals/{_quote_segment(name)}"
-        receivers = Receivers(self._connection)
-        payload = await receivers.payload(execution_id, name, payload, start)
-        payload = await upload_if_large(self._connection, payload)
+        url = handlers.handler_path(execution_id, "signals", name)
         key = key or new_idempotency_key()
-        body = {"payload": payload, "key": key}
-        if start is not None:
-            inputs = await receivers.inputs(
-                {"inputs": {}, **start, "workflow_id": execution_id.partition("/")[0]}
-            )
-            body["start"] = {**start, "inputs": await upload_large_fields(self._connection, inputs, {})}
+        body = {**await self._message_body(execution_id, name, payload, start), "key": key}
         if step or path:
             body |= {"step": step, "path": list(path)}
         elif require_path:
             body["require_path"] = True
         return parse_execution(await self._connection.call("POST", url, body=body, key=key))
+
+    async def query(self, execution_id: str, name: str, payload: Any = None) -> Any:
+        """Return the result of a code workflow's query handler. The execution may be sleeping or have ended.
+
+        `execution_id` can be `WORKFLOW/KEY`. Raises `Rejected` if the handler does.
+        """
+        url = handlers.handler_path(execution_id, "queries", name)
+        body = await self._message_body(execution_id, name, payload, None)
+        return (await self._connection.call("POST", url, body=body))["result"]
+
+    async def update(
+        self,
+        execution_id: str,
+        name: str,
+        payload: Any = None,
+        *,
+        key: str | None = None,
+        start: Mapping[str, Any] | None = None,
+        timeout_s: float | None = None,
+    ) -> Any:
+        """Run a code workflow's update handler, and return its result. `execution_id` and `start` are as for `signal`.
+
+        The update runs once for its idempotency `key`, and a repetition gets the same reply. By default, each call
+        generates its own key, so a retry after a lost connection is safe.
+
+        Raises `Rejected` if the handler refuses the update, and `UpdateTimeout` after `timeout_s`. The exception's
+        `update_key` is the idempotency key, with which `update_result` fetches the reply later.
+        """
+        key = key or new_idempotency_key()
+        body = {**await self._message_body(execution_id, name, payload, start), "key": key}
+        return await handlers.update_result(self._connection, execution_id, name, key, timeout_s, body)
+
+    async def update_result(
+        self, execution_id: str, name: str, key: str, *, timeout_s: float | None = None
+    ) -> Any:
+        """Wait for the reply to the earlier update with this idempotency key, and return or raise as `update` does."""
+        return await handlers.update_result(self._connection, execution_id, name, key, timeout_s)
+
+    async def _message_body(
+        self, execution_id: str, name: str, payload: Any, start: Mapping[str, Any] | None
+    ) -> dict[str, Any]:
+        """Return the payload and the start of a signal, query or update, converted for the receiving workflow."""
+        receivers = Receivers(self._connection)
+        payload = await receivers.payload(execution_id, name, payload, start)
+        body = {"payload": await upload_if_large(self._connection, payload)}
+        if start is not None:
+            inputs = await receivers.inputs(
+                {"inputs": {}, **start, "workflow_id": execution_id.partition("/")[0]}
+            )
+            body["start"] = {**start, "inputs": await upload_large_fields(self._connection, inputs, {})}
+        return body
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
         """Return all events of an execution so far."""

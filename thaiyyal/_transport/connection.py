@@ -35,7 +35,7 @@ from thaiyyal._transport.login_store import StoredLogin, lock_login_store, parse
 from thaiyyal._transport.pending import PendingRequest, PendingRequests
 from thaiyyal._transport.residency import OUTSIDE_REGION, TenantRegion
 from thaiyyal._transport.values import as_json
-from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded, Unreachable, Untrusted
+from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, Unreachable, Untrusted, error_of
 from thaiyyal.files import File, from_json
 
 log = logging.getLogger("thaiyyal.connection")
@@ -1005,7 +1005,7 @@ def _error_for_response(response: aiohttp.ClientResponse, content: bytes) -> Exc
     problem = _parse_problem(content, response.status)
     if response.status == OUTSIDE_REGION and problem.get("code") == "outside_region":
         return _Misdirected(response.status, problem)
-    error = (NotRecorded if problem.get("code") == "not_recorded" else ApiError)(response.status, problem)
+    error = error_of(response.status, problem)
     if response.status not in _RETRYABLE_STATUSES:
         return error
     wait = error.retry_after_s or parse_retry_after(response.headers.get("Retry-After"))

@@ -17,26 +17,16 @@ Examples:
 
 from __future__ import annotations
 
-from typing import Any
-
 import click
 
 from cli.common.approval_options import change_request_options
-from cli.common.files import json_argument
 from cli.common.node_calls import call_node
-from cli.common.options import (
-    MANY_DIGITS,
-    InputPairs,
-    apply_registered_types,
-    json_option,
-    node_option,
-    parse_pairs,
-    refuse_rounded_decimals,
-)
+from cli.common.options import InputPairs, json_option, node_option
 from cli.common.read_options import why_option
 from cli.executions.forks import iteration_option
+from cli.executions.messages import Message, start_options
 from cli.ui.output import note, out_console, print_json, status_text
-from thaiyyal.client import ApiError, Client, Execution
+from thaiyyal.client import Client, Execution
 
 PARENT = "executions"
 
@@ -50,20 +40,7 @@ PARENT = "executions"
 @click.option(
     "--step", metavar="STEP", help="The step that receives the signal. With --path, approval:STEP implies it."
 )
-@click.option(
-    "--start",
-    is_flag=True,
-    help="With WORKFLOW/KEY, start the workflow if no execution can receive the signal.",
-)
-@click.option(
-    "--input",
-    "-i",
-    "pairs",
-    metavar="NAME=VALUE",
-    multiple=True,
-    callback=parse_pairs,
-    help="A workflow input for --start, as for `run`.",
-)
+@start_options("signal")
 @change_request_options
 @why_option
 @node_option
@@ -80,30 +57,15 @@ def command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    value, text = json_argument(payload, "--payload")
+    message = Message(execution_id, name, payload, start=start, pairs=pairs)
     if path and not step:
         if not name.startswith("approval:"):
             raise click.UsageError("--path needs --step, unless the signal is named approval:STEP")
         step = name.removeprefix("approval:")
-    if pairs and not start:
-        raise click.UsageError("--input needs --start")
-    if start and "/" not in execution_id:
-        raise click.UsageError("--start needs WORKFLOW/KEY in place of an ID")
 
     async def request(client: Client) -> Execution:
-        workflow = execution_id.partition("/")[0]
-        inputs = await apply_registered_types(client, workflow, None, pairs) if pairs else {}
-        if MANY_DIGITS.search(text) and (definition := await _definition(client, execution_id)):
-            refuse_rounded_decimals(text, value, definition, name)
-        return await client.signal(
-            execution_id,
-            name,
-            value,
-            key=key,
-            step=step,
-            path=path or (),
-            start={"inputs": inputs} if start else None,
-        )
+        arguments = await message.arguments(client)
+        return await client.signal(execution_id, name, **arguments, key=key, step=step, path=path or ())
 
     execution = call_node(addresses, request)
     if as_json:
@@ -121,14 +83,3 @@ def command(
         if signal["taken"]
         else f"stored until a step waits for it{waits}"
     )
-
-
-async def _definition(client: Client, receiver: str) -> Any:
-    """Return the definition of the workflow that receives a signal, or None if it cannot be read."""
-    try:
-        if "/" in receiver:
-            return (await client.get_workflow(receiver.partition("/")[0])).payload
-        execution = await client.get(receiver)
-        return (await client.get_workflow(execution.workflow_id, version=execution.workflow_version)).payload
-    except ApiError:  # The signal reports its own error, and needs no permission to read.
-        return None

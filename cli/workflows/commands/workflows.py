@@ -302,7 +302,7 @@ def show_command(
 ) -> None:
     """Show a workflow's definition, labels and required nodes.
 
-    For a code workflow, this prints its source. With --json, it prints the generated definition too.
+    For a code workflow, this prints its handlers and its source. With --json, it prints the generated definition too.
 
     \b
     Example:
@@ -340,6 +340,9 @@ def show_command(
         print_json(workflow.payload)
         return
     note(one_line(f"packages: {', '.join(map('=='.join, workflow.packages.items()))}"))
+    for name, handler in workflow.payload.get("types", {}).get("handlers", {}).items():
+        about = f"  {handler['description'].partition('\n')[0]}" if handler.get("description") else ""
+        click.echo(one_line(f"{handler['kind']} {name}({handler.get('parameter', '')}){about}"), err=True)
     for name, text in code.items():
         click.echo("\n".join(map(strip_control_chars, [f"# {one_line(name)}", *text.splitlines()])))
 

@@ -36,6 +36,7 @@ IDEMPOTENT_MUTATIONS: Final = frozenset(
     {
         "startExecution",
         "signalExecution",
+        "updateExecution",
         "cancelExecution",
         "pauseExecution",
         "resumeExecution",

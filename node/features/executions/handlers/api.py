@@ -192,9 +192,13 @@ async def _response(call: Call, name: str, view: UpdateView, until: float) -> Re
 
 
 def _handler_error(code: str, encoded: bytes) -> ApiError:
-    """Return the error of a handler. For a caller who may not see the function's data, it is only a mask."""
+    """Return the error of a handler. For a caller who may not see the function's data, it is only a mask.
+
+    The problem's path is `payload` if the handler has raised `Rejected`, and otherwise `handler`.
+    """
     error = codec.decode(encoded)
     own, message = (
         (str(error.get("code")), str(error.get("message"))) if type(error) is dict else (code, str(error))
     )
-    return ApiError(own if own in _OWN_CODES else code, message, problems=[Problem("payload", message, own)])
+    path = "payload" if type(error) is dict and error.get("type") == "Rejected" else "handler"
+    return ApiError(own if own in _OWN_CODES else code, message, problems=[Problem(path, message, own)])
