@@ -66,7 +66,7 @@ class Message:
         try:
             self._value, self._text = json_argument(payload, "--payload")
         except click.BadParameter as error:
-            if payload.startswith("@") or payload == "-":
+            if payload.startswith("@") or payload == "-" or "JSON number" in error.message:
                 raise
             advice = f"for a string, write --payload {shlex.quote(f'"{payload}"')}"
             if payload.startswith(("{", "[", '"')):

@@ -102,6 +102,7 @@ FIELDS: Final = {
     "createToken": "createJoinToken",
     "revokeToken": "revokeJoinToken",
     "askWhatIf": "whatIf",
+    "getUpdate": "updateResult",
 }
 """Field name overrides, keyed by operation."""
 
