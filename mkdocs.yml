@@ -25,6 +25,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/editor.md
           - guides/drafts.md
           - guides/code-workflows.md
+          - guides/queries-and-updates.md
           - guides/python-steps.md
           - guides/fan-out.md
           - guides/delays-and-polling.md

@@ -114,7 +114,7 @@ def cart(node, request):
     return f"cart/{user}"
 
 
-def test_a_query_sees_every_acknowledged_signal_and_update_and_writes_nothing(node, cart):
+def test_a_query_sees_every_acknowledged_signal_and_update(node, cart):
     expected = []
     assert send(node, f"{cart}/queries/contents") == (200, [])
     for number in range(15):

@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 copies_max: Final = 10_000
 """The number of executions for which the leader remembers how far their copies have got."""
+answers_max: Final = 2000
+"""The number of recent results that the leader gives again, for as long as their functions receive nothing new."""
+_REMEMBERED_BYTES_MAX: Final = 8 * 1024
 _NIL: Final = codec.encode(None)
 
 
@@ -47,7 +50,7 @@ class _Copy:
 
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     session: str | None = None
-    origin: object = None  # changes if the history is rewritten
+    origin: object = None
     target: tuple[str, str, str] = ("", "", "")  # the package, the step and the name of the function
     events: int = 0
     last_event: list[CallEvent] = field(default_factory=list)
@@ -63,9 +66,14 @@ class FunctionCopies:
         self._leader = leader
         self._replayer = leader.singleton(FunctionReplayer)
         self._copies: dict[str, _Copy] = {}  # least recently used first
+        self._answers: dict[tuple[object, ...], Answer] = {}  # oldest first, without classified ones
 
     async def answer(self, x: Execution, name: str, payload: bytes) -> Answer:
         """Run a query for the current caller. Raises Conflict or Unavailable."""
+        # A query depends only on the history and its payload, and applications poll.
+        asked = x.id, _origin_of(x), x.status, x.calls and x.calls.received, name, payload
+        if (known := self._answers.get(asked)) is not None:
+            return known
         copy = self._copies[x.id] = self._copies.pop(x.id) if x.id in self._copies else _Copy()
         if len(self._copies) > copies_max:
             del self._copies[next(iter(self._copies))]
@@ -75,6 +83,7 @@ class FunctionCopies:
         async with copy.turn:
             response = await self._ask(x, copy, query) or await self._ask(x, copy, query)
             locks, credentials = copy.locks, copy.credentials
+        received = x.calls and x.calls.received  # The function may have continued meanwhile.
         if not response:
             raise Unavailable(f"{copy.target[0]} could not replay the function; try again")
         # Whether the query has failed can reveal data too.
@@ -84,14 +93,20 @@ class FunctionCopies:
         if credentials != _NIL:
             value = Credentials([credentials]).marked(value)
         cipher = self._replayer.node.vault.encryptor(x.tenant) or NO_ENCRYPTION
-        return Answer(cipher.encrypt(value), "error" in response)
+        answer = Answer(cipher.encrypt(value), "error" in response)
+        is_small = len(answer.value) + len(asked[-1]) <= _REMEMBERED_BYTES_MAX
+        if is_small and not (locks or answer.is_error) and asked[3] == received:
+            self._answers[asked] = answer
+            if len(self._answers) > answers_max:
+                del self._answers[next(iter(self._answers))]
+        return answer
 
     async def _ask(self, x: Execution, copy: _Copy, query: list[Any]) -> dict[str, Any]:
         """Send the query with the events that the copy lacks. The response is empty if the host has lost the copy."""
         history = x.calls
         assert history is not None
         received = x.received_events()
-        origin = x.plan, x.number, x.generation, times_migrated(x), tuple(x.key_rows or ())
+        origin = _origin_of(x)
         is_same = origin == copy.origin and received[copy.events - 1 : copy.events] == copy.last_event
         session, copy.session = copy.session if is_same else None, None
         if session is None:
@@ -160,6 +175,11 @@ class FunctionCopies:
             )
         copy.target = pin, step, name
         return dict(request)
+
+
+def _origin_of(x: Execution) -> tuple[object, ...]:
+    """Return a value that changes if the history is rewritten, or gets other code."""
+    return x.plan, x.number, x.generation, times_migrated(x), tuple(x.key_rows or ())
 
 
 def _whole_history(x: Execution, history: CallHistory, events: list[CallEvent]) -> bytes:
