@@ -292,7 +292,7 @@ ONLY_HANDLERS = """
             await ctx.call(read, fails) if fails == "call" else {}[fails]
         @ctx.update
         async def enter():
-            await ctx.wait_until(lambda: opened)
+            await ctx.wait_until(lambda: opened, timeout=None)
         @ctx.on_signal
         def open():
             nonlocal opened
@@ -390,6 +390,11 @@ def test_a_retry_takes_the_later_signals_again(drive):
         ("@ctx.update\n  def a(x: Missing): pass", "defined at module level"),
         ("@ctx.update\n  def a(): pass\n  @ctx.query('a')\n  def b(): pass", "has the name a too"),
         ("@ctx.on_signal\n  def a(): pass\n  await ctx.signal('a')", "cannot wait for it too"),
+        (
+            "@ctx.update\n  async def a(): await ctx.wait_until(lambda: len(items) > 0)\n"
+            "  @ctx.on_signal\n  def b(item): items.append(item)",
+            "concurrent=True",
+        ),
         ("ctx.on_signal('a')(print)", "as its decorator"),
         ("ctx.wait_until(lambda: items)", "unless it is awaited"),
     ],

@@ -12,7 +12,7 @@ from thaiyyal.contract.conversion import hints_of, problem_of
 from thaiyyal.contract.docstrings import read_docstring
 from thaiyyal.workflows.declarations import NAME
 from thaiyyal.workflows.errors import WorkflowInvalid
-from thaiyyal.workflows.handlers.side_effects import HandlerNode, first_change, inert_lines
+from thaiyyal.workflows.handlers.side_effects import HandlerNode, endless_wait, first_change, inert_lines
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, last_name
 
 SIGNAL, UPDATE, QUERY = "signal", "update", "query"
@@ -46,6 +46,7 @@ def find_handlers(
     found: dict[str, HandlerSite] = {}
     for source in sources:
         decorators: set[ast.AST] = set()
+        exclusive: list[HandlerNode] = []
         for node in source.walk():
             for decorator in node.decorator_list if isinstance(node, HandlerNode) else ():
                 method = decorator.func if isinstance(decorator, ast.Call) else decorator
@@ -61,6 +62,7 @@ def find_handlers(
                         _refuse(
                             source, node, f"the handler on line {other.line} has the name {site.name} too"
                         )
+                    exclusive += [] if site.is_concurrent or site.kind == QUERY else [node]
                     if len(found) > handlers_max:
                         _refuse(source, node, f"a workflow can have {handlers_max} handlers")
         for (
@@ -72,6 +74,13 @@ def find_handlers(
                     _refuse(
                         source, node, f"write @ctx.{node.func.attr}(…) above a function, as its decorator"
                     )
+        for handler in exclusive:
+            if wait := endless_wait(source, handler, exclusive):
+                text = (
+                    f"{handler.name} waits for a change that only another handler makes, but handlers run one at a "
+                    "time; declare it with concurrent=True"
+                )
+                _refuse(source, wait, text)
     return found
 
 

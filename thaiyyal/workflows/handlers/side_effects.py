@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from typing import Final
 
-from thaiyyal.workflows.sources import FunctionSource, last_name
+from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, last_name
 
 HandlerNode = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -85,12 +86,53 @@ def first_change(handler: HandlerNode) -> ast.expr | None:
             changed = node
         elif isinstance(node, ast.Call) and last_name(node.func) in _CHANGING_METHODS:
             changed = node.func if isinstance(node.func, ast.Attribute) else None
-        root: ast.expr | None = changed
-        while isinstance(root, ast.Attribute | ast.Subscript):
-            root = root.value
-        if isinstance(root, ast.Name) and root.id not in own:
+        if (root := _root(changed)) is not None and root.id not in own:
             return changed
     return None
+
+
+def endless_wait(
+    source: FunctionSource, handler: HandlerNode, exclusive: Iterable[HandlerNode]
+) -> ast.Call | None:
+    """Return a `wait_until` without a timeout whose variables only the other `exclusive` handlers can change."""
+    theirs = {each for other in exclusive if other is not handler for each in ast.walk(other)}
+    for call in ast.walk(handler):
+        is_wait = isinstance(call, ast.Call) and last_name(call.func) == "wait_until" and not call.keywords
+        if not (
+            is_wait and isinstance(call, ast.Call) and call.args and isinstance(call.args[0], ast.Lambda)
+        ):
+            continue
+        read = {
+            each.id
+            for each in ast.walk(call.args[0])
+            if isinstance(each, ast.Name) and source.resolve(each) is UNKNOWN
+        }
+        changes = [each for each in _possible_changes(source) if each.id in read]
+        others = Counter(
+            each.id for each in changes if each not in theirs
+        )  # The first one creates the variable.
+        if any(each in theirs for each in changes) and max(others.values(), default=0) <= 1:
+            return call
+    return None
+
+
+def _possible_changes(source: FunctionSource) -> Iterator[ast.Name]:
+    """Yield the variables that are assigned to, or whose object is changed, has a method called or is passed on."""
+    for node in source.walk():
+        parts: list[ast.expr] = []
+        if isinstance(node, ast.Name | ast.Attribute | ast.Subscript) and not isinstance(node.ctx, ast.Load):
+            parts = [node]
+        elif isinstance(node, ast.Call) and not any(source.resolve(node.func) is each for each in _READERS):
+            parts = [node.func, *node.args, *(each.value for each in node.keywords)]
+        elif isinstance(node, ast.arg | HandlerNode):
+            parts = [ast.Name(node.arg if isinstance(node, ast.arg) else node.name)]
+        yield from filter(None, map(_root, parts))
+
+
+def _root(node: ast.expr | None) -> ast.Name | None:
+    while isinstance(node, ast.Attribute | ast.Subscript):
+        node = node.value
+    return node if isinstance(node, ast.Name) else None
 
 
 def stored_names(nodes: Iterable[ast.AST]) -> set[str]:

@@ -12,6 +12,7 @@ from typing import Final
 
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions import mailbox as m
+from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.call_history import NEVER, CallEvent, CallHistory, EventKind
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import operation_entry
@@ -106,6 +107,7 @@ def apply_messages(t: Transition, x: Execution, history: CallHistory, spawn: Spa
     box = x.mailbox
     assert box is not None
     box.blocked = turn.blocked
+    update_stopwatch(x, t.now)  # Waiting for a message is a declared wait.
     for name, place in turn.messages:
         assert x.signals is not None
         message = box.waiting.pop(next(at for at, each in enumerate(box.waiting) if each.name == name))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from dataclasses import dataclass, field
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 copies_max: Final = 10_000
 """The number of executions for which the leader remembers how far their copies have got."""
 answers_max: Final = 2000
-"""The number of recent results that the leader gives again, for as long as their functions receive nothing new."""
+"""The number of recent results that the leader gives again, for up to a minute, while their functions are unchanged."""
 _REMEMBERED_BYTES_MAX: Final = 8 * 1024
 _NIL: Final = codec.encode(None)
 
@@ -71,7 +72,7 @@ class FunctionCopies:
     async def answer(self, x: Execution, name: str, payload: bytes) -> Answer:
         """Run a query for the current caller. Raises Conflict or Unavailable."""
         # A query depends only on the history and its payload, and applications poll.
-        asked = x.id, _origin_of(x), x.status, x.calls and x.calls.received, name, payload
+        asked = x.id, _origin_of(x), x.status, x.calls and x.calls.received, monotonic() // 60, name, payload
         if (known := self._answers.get(asked)) is not None:
             return known
         copy = self._copies[x.id] = self._copies.pop(x.id) if x.id in self._copies else _Copy()
