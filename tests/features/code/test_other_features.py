@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.shard("code-features"), pytest.mark.timeout(240)]
 
 SHOP = """
     import asyncio, time
-    from thaiyyal import CallFailed, StepFailed, step_type, workflow
+    from thaiyyal import CallFailed, step_type, workflow
 
     @step_type("work", effect="read")
     async def work(seconds: float, ctx, customer: str = "") -> list[float]:
@@ -86,7 +86,7 @@ SHOP = """
 
     @workflow(policy={"on_failure": "alert"})
     async def fails(ctx):
-        raise StepFailed("no")
+        raise ValueError("no")
 
     @workflow
     async def alert(ctx, execution_id: str, error: dict):

@@ -88,11 +88,11 @@ SHOP = """
     async def finder(ctx, backwards: str):
         return await ctx.call(lookup, backwards=backwards)
 
-    @workflow
+    @workflow(policy={"on_bug": "fail"})
     async def of_child(ctx, backwards: str, replays: bool):
         await spread(ctx, await ctx.child(finder, backwards=backwards), replays)
 
-    @workflow(classes={"lookup": "personal"})
+    @workflow(classes={"lookup": "personal"}, policy={"on_bug": "fail"})
     async def of_restart(ctx, backwards: str, replays: bool, who: str = ""):
         if not who:
             ctx.restart(who=await ctx.call(lookup, backwards=backwards))

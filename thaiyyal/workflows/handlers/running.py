@@ -112,6 +112,8 @@ class Handlers:
 
     def arguments(self, site: HandlerSite, payload: Any) -> list[Any]:
         """Convert a payload to the arguments of its handler. Raises `Rejected`."""
+        if not site.parameter and payload is not None and site.kind != SIGNAL:
+            raise Rejected(f"{site.kind} {site.name} takes no payload", code="payload_invalid")
         if not site.parameter or (payload is None and site.has_default):
             return []
         try:
