@@ -1,6 +1,7 @@
 """The pytest plugin, whose `workflows` fixture runs workflows in the test's process. Start with fixture.py.
 
     handlers.py   queries and updates
+    requests.py   the signals and cancellations that functions send
     fixture.py    the public API: `Workflows` and `ExecutionHandle`
     world.py      virtual time, timers and task reports around the coordinator's state machine
     catalog.py    finds and compiles workflows

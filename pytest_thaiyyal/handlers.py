@@ -13,12 +13,14 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.executions import mailbox as m
 from node.coordinator.state.executions.execution import Execution
 from node.errors import RequestInvalid
-from node.language import codec
+from node.language import codec, errors
 from node.language.inputs import bind_inputs
 from node.language.v2.steps.code import QUERY, UPDATE, turn_request
+from node.language.v2.steps.execution_requests import ExecutionRequest
+from node.language.values import Value
 from node.worker.python_steps.user_steps import to_plain
 from pytest_thaiyyal.mocks import fail
-from pytest_thaiyyal.requests import payload_problem
+from pytest_thaiyyal.requests import find_execution, payload_problem
 from pytest_thaiyyal.waits import waits_text
 from thaiyyal import Rejected, StepFailed, workflows
 from thaiyyal.contract.conversion import ConversionError, hints_of
@@ -98,6 +100,33 @@ def await_reply(runner: TaskRunner, key: str) -> Any:
     if update.status != m.COMPLETED:
         raise _error_of(value)
     return _typed(x, update.name, value)
+
+
+def deliver_update(runner: TaskRunner, request: ExecutionRequest) -> Value:
+    """Return the result of an `execution_request` step that sends an update, or that asks for its reply."""
+    if find_update(runner, request.key) is None:
+        x = find_execution(runner, request.execution)
+        if x.status or x.ending:
+            raise errors.StepFailed(
+                f"execution {x.id} accepts no more updates", code="conflict", retryable=False
+            )
+        try:
+            post_update(runner, x, request.name, request.payload, request.key)
+        except StepFailed as error:
+            raise errors.StepFailed(error.message, code=error.code, retryable=False) from None
+    runner.world.run()
+    found = find_update(runner, request.key)
+    assert found is not None
+    x, update = found
+    if update.status in PENDING and not x.status:
+        return {"execution_id": x.id, "key": request.key}
+    reply = codec.decode(update.reply)["item"] if update.reply else {"message": f"execution {x.id} has ended"}
+    if update.status == m.COMPLETED:
+        return {"execution_id": x.id, "result": reply}
+    code = {m.REJECTED: "update_rejected", m.FAILED: "update_failed", m.DROPPED: "conflict"}.get(
+        update.status
+    )
+    raise errors.StepFailed(reply["message"], code=code or "update_interrupted", retryable=False)
 
 
 def _error_of(error: dict[str, str]) -> StepFailed:

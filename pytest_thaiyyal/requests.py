@@ -10,6 +10,7 @@ from node.coordinator.run.approvals.decisions import APPROVAL, signal_steps_in
 from node.coordinator.state.executions.execution import Execution
 from node.language import codec
 from node.language.errors import StepFailed
+from node.language.v2.steps.code import UPDATE
 from node.language.v2.steps.execution_requests import ExecutionRequest
 from node.language.values import Value
 from node.worker.python_steps.user_steps import to_plain
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 def deliver(runner: TaskRunner, request: ExecutionRequest) -> Value:
     """Return the result of an `execution_request` step. Raises `StepFailed` with the code that a node would use."""
-    x = _find(runner, request.execution)
+    x = find_execution(runner, request.execution)
     if request.action == "cancel" and not x.status:
         runner.world.apply(c.Cancel(x.id, codec.decode(request.payload) or ""))
     elif request.action == "signal":
@@ -31,7 +32,8 @@ def deliver(runner: TaskRunner, request: ExecutionRequest) -> Value:
     return {"execution_id": x.id}
 
 
-def _find(runner: TaskRunner, address: str) -> Execution:
+def find_execution(runner: TaskRunner, address: str) -> Execution:
+    """Return the execution with this ID or `WORKFLOW/KEY`, or its latest successor. Raises `StepFailed`."""
     executions = runner.world.executions
     found = [x for x in executions.values() if address in (x.id, _address_of(runner, x))]
     if not found:
@@ -57,7 +59,7 @@ def _signal(runner: TaskRunner, x: Execution, name: str, payload: bytes) -> None
     steps = [
         each
         for each in signal_steps_in(definition.program, definition.payload) or ()
-        if each.may_wait_for(name)
+        if each.type != UPDATE and each.may_wait_for(name)
     ]
     if not steps:
         _refuse("signal_unknown", f"no step of execution {x.id} ever waits for signal {name}")

@@ -37,6 +37,7 @@ from node.worker.python_steps.connection_calls import run_call
 from node.worker.python_steps.user_steps import from_result, to_plain, to_step_failure
 from pytest_thaiyyal.catalog import MOCKED_CHILD, Catalog, compile_workflow, mocked_child_definition
 from pytest_thaiyyal.functions import FunctionHost, print_log
+from pytest_thaiyyal.handlers import deliver_update
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.requests import deliver
 from pytest_thaiyyal.world import World, complete
@@ -281,6 +282,8 @@ class _TaskRun:
     async def _send_request(self, step_id: str, request: ExecutionRequest) -> Value:
         """Implement `Services.send_request`. A mock receives every request, and returns the result of an update."""
         mock = self._mock(step_id, "execution")
+        if request.action == "reply":
+            return deliver_update(self._runner, request)
         if request.action == "find":
             return {"execution_id": request.execution} if mock else deliver(self._runner, request)
         arguments = {"action": request.action, "execution": request.execution, "name": request.name}
@@ -288,7 +291,7 @@ class _TaskRun:
             "execution", step_id, arguments | {"payload": to_plain(codec.decode(request.payload))}
         )
         if mock is None:
-            return deliver(self._runner, request)
+            return (deliver_update if request.action == "update" else deliver)(self._runner, request)
         result = self._respond(mock, call, self._context(step_id, [], call.arguments))
         return {"execution_id": request.execution, "result": self._value("execution", result)}
 

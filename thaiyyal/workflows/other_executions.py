@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, overload
 
+from thaiyyal.contract.conversion import ConversionError
+from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.values.stored import refuse_changing_records, refuse_masked, stored_copy
 
 if TYPE_CHECKING:
@@ -16,6 +18,8 @@ if TYPE_CHECKING:
     from thaiyyal.workflows.function_run import FunctionRun
 
 _reason_chars_max: Final = 150
+_poll_s_max: Final = 3600.0
+"""The longest interval between the checks for a slow update's reply. It grows with the time that has passed."""
 
 
 class OtherExecution:
@@ -27,6 +31,14 @@ class OtherExecution:
     def signal(self, name: str, payload: Any = None) -> Coroutine[Any, Any, None]:
         """Send a signal, and wait until it is stored."""
         return self._deliver(*self._prepare("signal", name, payload))
+
+    @overload
+    def update(self, name: str, payload: Any = None) -> Coroutine[Any, Any, Any]: ...
+    @overload
+    def update[R](self, name: str, payload: Any = None, *, type: type[R]) -> Coroutine[Any, Any, R]: ...
+    def update(self, name: str, payload: Any = None, *, type: Any = Any) -> Coroutine[Any, Any, Any]:
+        """Run an update, and return its result as `type`. Cancelling the wait does not withdraw the update."""
+        return self._update(*self._prepare("update", name, payload), type)
 
     def cancel(self, reason: str = "") -> Coroutine[Any, Any, None]:
         """Request the cancellation, without waiting for the cleanup. This does nothing if the execution has ended."""
@@ -45,16 +57,29 @@ class OtherExecution:
         return {"action": action, "name": name, **stored}, self._run.activity.location_of(sys._getframe(2))
 
     async def _deliver(self, arguments: dict[str, Any], location: str) -> None:
+        if "/" in self._address and arguments["action"] == "cancel":
+            # A cancellation has no idempotency key, so its repetition could reach the next holder of the business key.
+            found = await self._send({"action": "find"}, location)
+            arguments = {**arguments, "execution": found["execution_id"]}
         await self._send(arguments, location)
 
+    async def _update(self, arguments: dict[str, Any], location: str, hint: Any) -> Any:
+        run = self._run
+        sent_at, state = run.loop.now, await self._send(arguments, location)
+        while "result" not in state:
+            await run.timers.sleep(min(1 + (run.loop.now - sent_at) / 10, _poll_s_max), location)
+            pending = {"execution": state["execution_id"], "name": arguments["name"], "key": state["key"]}
+            state = await self._send({"action": "reply", **pending}, location)
+        try:
+            return run.generated.load(state["result"], hint, "", is_checked=False, source=arguments["name"])[
+                0
+            ]
+        except ConversionError as error:
+            text = f"the result of update {arguments['name']} does not have the type: {error}"
+            raise StepFailed(text, code="invalid_data", retryable=False) from None
+
     async def _send(self, arguments: dict[str, Any], location: str) -> Any:
-        address = self._address
-        is_key = "/" in address
-        # A repeated request must not reach a later holder of the key. Signals have that protection of their own.
-        if is_key and arguments["action"] != "signal":
-            found = await self._run.call(self._site, {"action": "find", "execution": address}, location)
-            address = found["execution_id"]
-        result = await self._run.call(self._site, {**arguments, "execution": address}, location)
-        if not is_key:
+        result = await self._run.call(self._site, {"execution": self._address, **arguments}, location)
+        if "/" not in self._address:
             self._address = result["execution_id"]  # It differs after a restart.
         return result

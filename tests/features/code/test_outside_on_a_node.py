@@ -23,7 +23,7 @@ SHOP = """
     import asyncio
     from dataclasses import dataclass
     from decimal import Decimal
-    from thaiyyal import CallFailed, step_type, workflow
+    from thaiyyal import CallFailed, Rejected, StepFailed, step_type, workflow
 
     @dataclass
     class Payment:
@@ -104,6 +104,47 @@ SHOP = """
     @workflow(classes={"payload": "personal"})
     async def private_sender(ctx, to: str, name: str, payload=None):
         return await send(ctx, to, name, payload)
+
+    @workflow(policy={"key": "inputs.name"})
+    async def wallet(ctx, name: str):
+        total = Decimal(0)
+
+        @ctx.update("add")
+        async def add(amount: Decimal) -> Payment:
+            nonlocal total
+            if not amount:
+                raise Rejected("nothing to add")
+            if amount > 100:
+                await ctx.signal("go")
+            if amount < 0:
+                await ctx.sleep(0.01)
+                raise StepFailed("negative")
+            total += amount
+            return Payment(total)
+
+        await ctx.signal("close")
+
+    @workflow(classes={"who": "personal"})
+    async def profile(ctx, who: str):
+        @ctx.update("who")
+        def read(text: str | None = None) -> str:
+            return who
+
+        await ctx.signal("close")
+
+    async def update(ctx, to, name, payload, type):
+        try:
+            return repr(await ctx.execution(to).update(name, payload, type=type))
+        except CallFailed as error:
+            return f"{error.code}: {error.message}"
+
+    @workflow
+    async def updater(ctx, to: str, name: str = "add", payload=None):
+        return await update(ctx, to, name, payload, Payment)
+
+    @workflow(classes={"execution": "personal"})
+    async def private_updater(ctx, to: str, payload=None):
+        return await update(ctx, to, "who", payload, str)
 
     @workflow
     async def token_sender(ctx, to: str, login: dict):
@@ -262,6 +303,44 @@ def test_a_cancellation_has_its_reason_and_is_audited(node, client):
     assert [(each["action"], each["target"]) for each in records] == [("cancelExecution", account)]
 
 
+def test_an_update_returns_its_result_or_raises_its_error(node, client):
+    wallet = start(client, "wallet", name="ann")
+    for to, name, payload, expected in [
+        (wallet, "add", "1.50", "Payment(amount=Decimal('1.5'))"),
+        ("wallet/ann", "add", "1.25", "Payment(amount=Decimal('2.75'))"),
+        (wallet, "add", 0, "update_rejected: nothing to add"),
+        (wallet, "add", -1, "update_failed: "),
+        (wallet, "add", "much", "payload_invalid: "),
+        (wallet, "close", None, "handler_unknown: "),
+    ]:
+        assert run(node, "updater", to=to, name=name, payload=payload).startswith(expected)
+    assert run(node, "sender", to=wallet, name="add", payload=1) == "signal_unknown"
+    client.signal(wallet, "close")
+    result(node, wallet)
+    assert run(node, "updater", to=wallet, payload=1).startswith("conflict: ")
+
+
+@pytest.mark.slow
+def test_a_slow_update_runs_once_while_its_sender_polls(node, client):
+    wallet = start(client, "wallet", name="bob")
+    updater = start(client, "updater", to="wallet/bob", payload=500)
+    eventually(lambda: any(each.step == "sleep" for each in client.history(updater)), timeout_s=60)
+    client.signal(wallet, "go")
+    assert result(node, updater) == "Payment(amount=Decimal('500'))"
+    assert [each.type for each in client.history(wallet)].count("update_accepted") == 1
+
+
+def test_a_classified_reply_reaches_only_a_call_with_its_class(node, client):
+    profile = start(client, "profile", who=(who := "reply7391@example.org"))
+    assert run(node, "updater", to=profile, name="who").startswith("class_missing: ")
+    assert "update_accepted" not in [each.type for each in client.history(profile)]
+    assert result(node, updater := start(client, "private_updater", to=profile, payload="public")) == repr(
+        who
+    )
+    assert who not in seen_by(person(node, "viewer"), updater)
+    assert found_in_files(node.data_dir, who) == []
+
+
 def test_a_fork_preview_sends_nothing_and_lists_the_request_as_a_write(node, client):
     account = start(client, "account", name="fay")
     sender = start(client, "sender", to="account/fay", name="pay", payload={"amount": "1"})
@@ -307,6 +386,8 @@ def test_an_encrypted_tenant_stores_no_payload_and_no_reason_in_plaintext(tmp_pa
         run(node, "sender", to=inbox, name="text", payload=text * 10_000)
         run(node, "sender", to="account/key7391", name="cancel", payload=text)
         assert result(node, inbox) == text * 10_000
+        assert "7391" in run(node, "updater", to=start(client, "wallet", name="a"), payload="0.7391")
+        assert text in run(node, "private_updater", to=start(client, "profile", who=text))
         assert ended(node, account)["error"]["message"] == f"cancelled: {text}"
         assert found_in_files(node.data_dir, text) == found_in_files(node.data_dir, "key7391") == []
 

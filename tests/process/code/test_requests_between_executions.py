@@ -24,22 +24,36 @@ SHOP = """
                 ctx.restart(seen=seen)
         return seen
 
+    @workflow(policy={"key": "inputs.name"})
+    async def tickets(ctx, name: str, last: int = 0):
+        first = last
+
+        @ctx.update("take")
+        def take() -> int:
+            nonlocal last
+            last += 1
+            return last
+
+        await ctx.wait_until(lambda: last >= first + 25)
+        ctx.restart(last=last)
+
     @workflow
     async def idle(ctx):
         await ctx.signal("never")
 
     @workflow
     async def sender(ctx, number: int, id: str, rounds: int):
-        by_id, by_key, children = ctx.execution(id), ctx.execution("counter/main"), []
+        by_id, by_key, children, taken = ctx.execution(id), ctx.execution("counter/main"), [], []
         for round in range(rounds):
             await (by_key if round % 2 else by_id).signal("add", f"{number}/{round}")
             children.append(await ctx.start(idle))
             await ctx.execution(children[-1]).cancel()
-        return children
+            taken.append(await ctx.execution("tickets/main").update("take"))
+        return children, taken
 """
 
 
-def test_signals_starts_and_cancellations_take_effect_once_across_leader_kills(tmp_path):
+def test_starts_and_requests_take_effect_once_across_leader_kills(tmp_path):
     with running_cluster(tmp_path, voters=3) as cluster:
 
         def get(path):
@@ -59,6 +73,7 @@ def test_signals_starts_and_cancellations_take_effect_once_across_leader_kills(t
         with cluster.leader().client() as client:
             deploy(client, SHOP)
             counter = client.start(workflow_id="counter", inputs={"name": "main"}).id
+            client.start(workflow_id="tickets", inputs={"name": "main"})
             inputs = {"id": counter, "rounds": ROUNDS}
             senders = [
                 client.start(workflow_id="sender", inputs=inputs | {"number": n}).id for n in range(SENDERS)
@@ -71,7 +86,9 @@ def test_signals_starts_and_cancellations_take_effect_once_across_leader_kills(t
             cluster.leader()
             leader.start()
 
-        children = [child for id in senders for child in result(id)]
+        results = [result(id) for id in senders]
+        children = [child for started, _ in results for child in started]
+        assert sorted(each for _, taken in results for each in taken) == list(range(1, SENDERS * ROUNDS + 1))
         cluster.leader().request("POST", "/v1/executions/counter%2Fmain/signals/add", {"payload": ""})
         assert sorted(result(counter)) == sorted(
             f"{n}/{round}" for n in range(SENDERS) for round in range(ROUNDS)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from thaiyyal import CallFailed, workflow
+from thaiyyal import CallFailed, Rejected, workflow
 
 
 @pytest.fixture(params=["suspended", "replayed"])
@@ -90,3 +90,30 @@ def test_a_test_answers_each_callback_once(engine, bank):
 def test_a_mock_can_call_back_before_the_function_waits(engine, bank):
     engine.mock("http", lambda body: engine.callback(body["url"], 7))
     assert engine.run(bank.payments) == [7, 7]
+
+
+def test_an_update_returns_its_result_at_once_or_after_its_handler_has_waited(engine):
+    @workflow("wallet")
+    async def wallet(ctx) -> None:
+        @ctx.update("add")
+        async def add(amount: Decimal) -> Decimal:
+            if not amount:
+                raise Rejected("nothing to add")
+            await ctx.sleep(86400 * (amount > 100))
+            return amount * 2
+
+        await ctx.signal("close")
+
+    @workflow("updater")
+    async def updater(ctx, to: str, amount: int) -> str:
+        try:
+            return repr(await ctx.execution(to).update("add", amount, type=Decimal))
+        except CallFailed as error:
+            return error.code
+
+    id, before = engine.start(wallet).id, engine.now
+    assert [engine.run(updater, to=id, amount=each) for each in (2, 0)] == ["Decimal('4')", "update_rejected"]
+    assert engine.now == before
+    assert engine.run(updater, to=id, amount=500) == "Decimal('1000')"
+    assert 86400 <= (engine.now - before).total_seconds() <= 86400 + 3600
+    assert len(engine.calls("execution")) == 3

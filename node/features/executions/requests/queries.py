@@ -1,12 +1,13 @@
-"""The leader's check of a request that a workflow function sends to another execution."""
+"""Leader queries for the requests that a workflow function sends to other executions."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
 from msgspec import Struct
 
 from node.api.shared.key_addresses import unknown_key_error
+from node.api.shared.updates import UpdateView, get_update
 from node.authorization.caller import acting_as
 from node.cluster.rpc.queries import Query
 from node.coordinator.leader.reads.key_lookup import find_by_key
@@ -56,3 +57,18 @@ class FindRequestTarget(Query[RequestTarget], frozen=True):
             raise Forbidden(f"this call can reach only the executions of workflow {self.workflow}")
         if reason := leader.deferred_starts.why_no_request(sender, workflow):
             raise Forbidden(reason)
+
+
+class ReadUpdateReply(Query[UpdateView], frozen=True):
+    """Returns an update with its classified reply decrypted, if the node itself is the caller."""
+
+    method = "engine.update_reply"
+    allowed_callers = "any node"
+    is_whole: ClassVar[bool] = True
+    tenant: str
+    execution_id: str
+    name: str
+    key: str
+
+    async def execute(self, leader: Coordinator) -> UpdateView:
+        return await get_update(leader, self.execution_id, self.name, self.key, 0.0)

@@ -23,9 +23,9 @@ _Name = Annotated[str, Meta(max_length=200)]
 
 
 class ExecutionRequest(Struct, frozen=True):
-    """A request to another execution. `find` only looks the execution up."""
+    """A request to another execution. `find` only looks it up, and `reply` checks an earlier update."""
 
-    action: Literal["find", "signal", "update", "cancel"]
+    action: Literal["find", "signal", "update", "reply", "cancel"]
     execution: Annotated[str, Meta(min_length=1, max_length=500)]  # an ID, or `WORKFLOW/KEY`
     name: _Name = ""
     payload: bytes = NO_PAYLOAD  # encoded; the reason of a cancellation
@@ -62,7 +62,10 @@ def request_of(step: Step, idempotency_key: str) -> ExecutionRequest:
 async def run_execution_request(
     step: Step, inputs: Sequence[Value], state: RunState, services: Services
 ) -> Value:
-    """Send the request, and return an object with the `execution_id` that it has reached."""
+    """Send the request, and return an object with the `execution_id` that it has reached.
+
+    For an update, the object also has the `result`, or else the `key` with which to ask for the reply.
+    """
     request = request_of(step, state.idempotency_key)
     if services.send_request is None:
         raise StepFailed("only a node can reach another execution", code="needs_node", retryable=False)
