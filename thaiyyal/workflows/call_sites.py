@@ -130,6 +130,9 @@ class CallSites:
         self._passed_on = [policy for source in self.sources for policy in self._policies_passed_on(source)]
         for source, node in calls:
             self._visit(source, node)
+        # A computed value that equals a constant must not select another step.
+        for sites in self.by_line.values():
+            sites.sort(key=lambda site: -len(site.computed))
         self.handlers: Final = find_handlers(self.sources, lambda *each: bool(self._policies_of(*each)))
         for handler in self.handlers.values():
             self._add_handler(handler)
@@ -146,10 +149,6 @@ class CallSites:
         if handler.kind != QUERY:
             site = _site("signal", "wait_signal", {"name": handler.name}, {})
             self._add(site, f"{self.own.name_of(handler.file)}:{handler.line}")
-        for (
-            sites
-        ) in self.by_line.values():  # A computed value that equals a constant must not change the step.
-            sites.sort(key=lambda site: -len(site.computed))
 
     def _visit(self, source: FunctionSource, node: ast.Call) -> None:
         called = source.resolve(node.func)
