@@ -28,6 +28,7 @@ from msgspec.inspect import StructType, Type, type_info
 
 from gossip import messages as gossip
 from gossip.meta import NodeMeta
+from node.api.shared.updates import UpdateView
 from node.cluster import admin, classified_data, control, vault_rows
 from node.cluster.membership import facts
 from node.cluster.partitions import access_copies
@@ -186,6 +187,8 @@ FAMILIES: Final[dict[str, Family]] = {
             engine.EventsCall,
             ASKED["engine.why"],
             ASKED["engine.by_key"],
+            ASKED["engine.update"],
+            UpdateView,
             ASKED["engine.types"],
             ASKED["engine.workflow"],
             ASKED["engine.workflows"],
