@@ -203,3 +203,19 @@ def test_a_command_that_stops_waiting_prints_the_command_that_fetches_the_reply(
         printed.append(shlex.split(ended.stderr.rpartition("thaiyyal-node ")[2]))
     client.signal(till, "open")
     assert [node.cli(*each).stdout for each in printed] == ['"0"\n', '"1"\n']
+
+
+def test_graphql_has_a_query_and_a_mutation_that_runs_once_for_its_key(client, till):
+    add = 'mutation($id: ID!) { updateExecution(id: $id, name: "add", payload: {price: 3}) { status result key } }'
+    first, second = (client.graphql(add, {"id": till}, key="k").data["updateExecution"] for _ in range(2))
+    assert first == second == {"status": "COMPLETED", "result": 1, "key": "k/0"}
+    read = """query($id: ID!) {
+        total: queryExecution(id: $id, name: "total") { result }
+        more: queryExecution(id: $id, name: "total", payload: "0.50") { result }
+        updateResult(id: $id, name: "add", key: "k/0") { result }
+    }"""
+    found = client.graphql(read, {"id": till}).data_or_raise()
+    assert [each["result"] for each in found.values()] == ["3", "3.50", 1]
+    with pytest.raises(ApiError) as raised:
+        client.graphql(add.replace("3", "0"), {"id": till})
+    assert (raised.value.code, raised.value.problems[0]["code"]) == ("update_rejected", "free")

@@ -33,7 +33,7 @@ NOW = datetime.now(UTC)
 
 PACKAGE = '''
 import asyncio
-from thaiyyal import Event, step_type, trigger
+from thaiyyal import Event, step_type, trigger, workflow
 
 @step_type("desk.greet", effect="pure")
 def greet(*, name: str = "you") -> str:
@@ -46,6 +46,22 @@ async def tickets(*, position: str | None):
     if position is None:
         yield Event({"n": 1}, position="1")
     await asyncio.Event().wait()
+
+@workflow
+async def counter(ctx) -> None:
+    total = 0
+
+    @ctx.query
+    def plus(n: int) -> int:
+        return total + n
+
+    @ctx.update
+    def add(n: int) -> int:
+        nonlocal total
+        total += n
+        return total
+
+    await ctx.wait_until(lambda: total > 0)
 '''
 NUMBER = {"n": {"type": "number", "default": 1, "description": "Any number."}}
 LOOP = flow(
@@ -319,6 +335,12 @@ class TenantScenario:
         do("signalExecution", id=ids["approved"], name="approval:boss", payload={"approved": True})
         self.settled(ids["approved"], "completed")
         self.until(f"/v1/executions/{ids['loop']}/logs", lambda found: len(found["lines"]) == 4)
+        package = f"desk-{self.tenant}"
+        counter = self.owner.get(f"/v1/packages/{package}")["described"]["workflows"]["counter"]["definition"]
+        do("registerWorkflow", id="counter", workflow=counter | {"packages": {package: "1.0.0"}})
+        ids["counter"] = self.start("counter", "waiting")
+        do("updateExecution", id=ids["counter"], name="add", payload=2, key="first")
+        self.settled(ids["counter"], "completed")
 
     def steering(self) -> None:
         do = self.do

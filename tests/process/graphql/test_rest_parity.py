@@ -202,6 +202,8 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         ),
         ("planSuggestions", {"id": "hopeless", "numbers": [3], "steps": [10, 50.5]}),
         ("previewSchedule", {"when": {"cron": "0 2 29 2 *"}, "count": 2}),
+        ("queryExecution", {"id": ids["counter"], "name": "plus", "payload": 1}),
+        ("updateResult", {"id": ids["counter"], "name": "add", "key": "first"}),
         *(("question", {"id": ids[each], "step": "boss"}) for each in ("asks", "approved")),
         ("renameSteps", {"workflow": waits(), "steps": {"then": "after_that"}}),
         ("rights", {"permission": "workflows:write", "workflow": "wages"}),

@@ -118,7 +118,11 @@ class Shop(ExitStack):
         self._compare_compliance_report()
         if self.statement:
             self.takings.append(sum(charged.values()))
-            self.admin.signal(self.statement, "total", self.takings[-1])
+            if len(self.takings) % 2:
+                self.admin.signal(self.statement, "total", self.takings[-1])
+            else:
+                count = self.admin.update(self.statement, "add", self.takings[-1], timeout_s=90)
+                assert count == len(self.admin.query(self.statement, "text")) == len(self.takings) + 1
 
     def _compare_api(self, client, outputs, durations):
         listed = client.list(workflow="order", status="completed", limit=200).executions

@@ -11,6 +11,17 @@ def line(*, to: str, total: float, letterhead: str = "") -> str:
 @workflow(subject="inputs.accountant", classes={"accountant": "personal"})
 async def statement(ctx, accountant: str) -> list[str]:
     lines = [await ctx.call(line, to=accountant, total=0, letterhead="~" * 100_000)]
+
+    @ctx.query
+    def text() -> list[str]:
+        return lines
+
+    @ctx.update
+    async def add(total: float) -> int:
+        await ctx.wait_until(lambda: len(lines) % 2 == 0)  # Signals and updates take turns.
+        lines.append(await ctx.call(line, to=accountant, total=total))
+        return len(lines)
+
     while (total := await ctx.signal("total")) is not None:
         lines.append(await ctx.call(line, to=accountant, total=total))
     return lines

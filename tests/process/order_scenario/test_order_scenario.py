@@ -316,6 +316,8 @@ def close_the_statement(shop):
     lines = [f"cy@example.org: {total:.0f}" for total in [0, *shop.takings]]
     assert shop.admin.wait(id, timeout_s=90).final_output == lines
     assert shop.client_with(shop.operator_token).get(id).final_output == "[personal]"
+    assert shop.admin.query(id, "text") == lines
+    assert shop.client_with(shop.operator_token).query(id, "text") == "[personal]"
 
 
 def seconds_since(time):

@@ -15,6 +15,8 @@ _TOKEN: Final = re.compile(
 )
 _wait_s_max: Final = 300.0
 """A node lets no field wait longer."""
+_update_wait_s: Final = 30.0
+"""The time for which an update without `waitS` waits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +54,7 @@ class Operation:
         """Return the total time that the fields may wait, according to their `waitS` arguments."""
         text = " ".join(self.tokens)
         defaults = dict(re.findall(r"\$ (\w+) : \w+ (?:! )?= (\S+)", text))
-        return sum(
+        return _update_wait_s * self.root_fields.count("updateExecution") + sum(
             clamp_wait_s(variables.get(value, defaults.get(value)) if is_variable else value)
             for is_variable, value in re.findall(r"(?<!\$) waitS : (\$ )?(\S+)", text)
         )

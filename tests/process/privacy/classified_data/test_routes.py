@@ -199,6 +199,7 @@ ELSEWHERE = {
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/debugging/bundles": "getBundle",
     "tests/features/code/test_call_list.py": "listCalls",
+    "tests/features/code/test_handlers_on_a_node.py": "queryExecution updateExecution getUpdate",
     "tests/features/code/test_debugging.py": "getFunctionStack",
     "tests/features/executions/streams/test_privacy.py": "followStream",
     "tests/features/backup": "getBackup",
