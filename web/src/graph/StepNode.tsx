@@ -93,7 +93,7 @@ const ICONS: [RegExp, LucideIcon][] = [
   [/^(join|parallel)$/, GitMerge],
   [/^(for_each|while_loop|paginator)$/, Repeat],
   [/^(delay|timeout|throttle|rate_limiter)$/, Clock],
-  [/^(approval|wait_signal)$/, Hand],
+  [/^(approval|wait_signal|\w+ handler)$/, Hand],
   [/^(retry|try_catch|fail)$/, ShieldAlert],
   [/^race$/, Flag],
   [/^restart$/, RotateCw],

@@ -203,7 +203,7 @@ function Reasons({
         {text !== "in progress" && text && (
           <li>
             <Linked text={text} />
-            {reasons.some(({ code }) => code === "nondeterministic") && (
+            {reasons.some(({ code }) => code === "nondeterministic" || code === "function_bug") && (
               <em>: {renderInlineCode(data.to_change)}</em>
             )}
             {BY_BUDGET.test(data.text) && (

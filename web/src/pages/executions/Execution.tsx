@@ -21,6 +21,7 @@ import {
   pendingStart,
   shortId,
 } from "../../format"
+import { messageHandlersOf } from "../../code/handlers"
 import { functionStepOf } from "../../code/source"
 import { SourceView } from "../../code/SourceView"
 import { Canvas } from "../../graph/Canvas"
@@ -41,6 +42,7 @@ import { callsSoFar, lineMarks, withCalls } from "./calls/callStates"
 import { useCalls } from "./calls/useCalls"
 import { Variables } from "./calls/Variables"
 import { CleanupStatus, raceWinner } from "./Cleanup"
+import { Handlers } from "./handlers/Handlers"
 import { History } from "./History"
 import { Logs } from "./Logs"
 import type { LineageQuery } from "./time-travel/types"
@@ -59,6 +61,7 @@ import {
   withReportedStatus,
 } from "./replay"
 import { StepPanel } from "./StepPanel"
+import { Stream } from "./Stream"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
 import { DIAGNOSIS_POLL_MS, Diagnosis } from "./Diagnosis"
@@ -71,9 +74,11 @@ const NARROW = "(max-width: 760px)"
 
 const TABS = [
   ["timeline", "Timeline"],
+  ["handlers", "Handlers"], // Shown for a code workflow that has any.
   ["variables", "Variables"], // Shown for a code workflow.
   ["history", "History"],
   ["logs", "Logs"],
+  ["stream", "Stream"],
   ["data", "Input and result"],
   ["compare", "Compare"],
   ["origin", "Lineage"], // Shown once the user requests a value's lineage.
@@ -125,8 +130,12 @@ export function ExecutionPage({ id }: { id: string }) {
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
   const isCode = !!functionStepOf(definition)
+  const messageHandlers = useMemo(() => messageHandlersOf(definition), [definition])
   const tabs = TABS.filter(
-    ([name]) => (name !== "origin" || lineageQuery) && (name !== "variables" || isCode),
+    ([name]) =>
+      (name !== "origin" || lineageQuery) &&
+      (name !== "variables" || isCode) &&
+      (name !== "handlers" || messageHandlers.length),
   )
   const tab: Tab =
     tabs.find(([name]) => name === query.get("tab"))?.[0] ??
@@ -487,6 +496,8 @@ export function ExecutionPage({ id }: { id: string }) {
                 />
               )}
               {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={choose} />}
+              {tab === "stream" && <Stream id={id} isLive={isLive} />}
+              {tab === "handlers" && <Handlers id={id} handlers={messageHandlers} isLive={isLive} />}
               {tab === "origin" && lineageQuery && (
                 <Suspense>
                   <Lineage lineageQuery={lineageQuery} seq={position.at} />

@@ -27,6 +27,8 @@ const DESCRIPTIONS: Record<string, (detail: Record<string, Json>) => string> = {
     `skipped ${[...(steps as string[]).map((step) => `the compensation of ${step}`), ...(has_finally ? ["the finally steps"] : [])].join(", ")}`,
   step_skipped: ({ given, resolved }) =>
     resolved ? "it took the resolved result" : given ? "it took a supplied result" : "",
+  update_accepted: ({ name }) => `${name}`,
+  restart_version_set: ({ to_version }) => `moves to version ${to_version} at its next restart`,
   write_in_doubt: ({ code }) => `it was sent, and may have taken effect (${code})`,
   late_result: ({ code }) => (code ? `it failed with ${code}` : "it succeeded"),
   write_resolved: ({ took_effect }) => (took_effect ? "it took effect" : "it did not take effect"),

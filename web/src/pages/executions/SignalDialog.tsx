@@ -23,7 +23,7 @@ interface SignalResponse {
 }
 
 /** Return a function that sends a signal idempotently and reports whether a step consumed it. */
-function useSignal(execution: string) {
+export function useSignal(execution: string) {
   const keyOf = useIdempotencyKey()
   return async (name: string, value: Json) => {
     const payload = await uploadFilesIfLarge(value)

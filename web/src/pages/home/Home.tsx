@@ -4,6 +4,7 @@ import { Plus } from "lucide-react"
 import { useQuery } from "../../live"
 import { href } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
+import { BugsCard } from "./BugsCard"
 import { ApprovalsCard, ClusterCard, DeadLettersCard, FailuresCard } from "./cards"
 import { FirstSteps } from "./FirstSteps"
 import "./page.css"
@@ -25,6 +26,9 @@ export default function Home() {
       </header>
       {data?.workflows.length === 0 && <FirstSteps />}
       <div className="home-cards">
+        <IfPermitted may="executions:read">
+          <BugsCard />
+        </IfPermitted>
         <ApprovalsCard />
         <IfPermitted may="executions:read">
           <FailuresCard />

@@ -23,6 +23,7 @@ import { IfPermitted, nameOf } from "../../session"
 import type { VersionUsage } from "./Lists"
 
 const LISTED_MAX = 5
+const PAUSED: [string, string] = ["paused", "Any version, if paused by a bug"]
 
 interface Group {
   reason: string
@@ -37,6 +38,8 @@ interface Migration {
   id: string
   from_version: number | null
   to_version: number
+  at_restart: boolean
+  paused: boolean
   status: "dry_run" | "running" | "completed" | "stopped"
   by: string
   reason: string
@@ -53,26 +56,37 @@ interface Migration {
   effects: Group[]
 }
 
-const describeVersions = ({ from_version: from, to_version: to }: Migration) =>
-  from ? `From version ${from} to ${to}` : `To version ${to}`
+const describeVersions = ({ from_version: from, to_version: to, at_restart, paused }: Migration) =>
+  (from ? `From version ${from} to ${to}` : `${paused ? "Paused executions to" : "To"} version ${to}`) +
+  (at_restart ? " at the next restart" : "")
 
 interface MigrateProps {
   known: Labels
   versions: Workflow[]
   use: VersionUsage
+  isCode: boolean
+  /** Whether the dialog starts with the executions that a bug has paused. */
+  isForPaused: boolean
   onClose: () => void
 }
 
-export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
+export function MigrateDialog({ known, versions, use, isCode, isForPaused, onClose }: MigrateProps) {
   const used = use.versions.filter(({ executions }) => executions)
   const [request, setRequest] = useState(() => {
     const live = labelOf(known)?.version
     const from = (used.find(({ version }) => version !== live) ?? used[0])?.version
-    return { from, to: live ?? from, resend_unknown: false } // Any other version may be staged or rolled back.
+    return {
+      from: isForPaused ? undefined : from,
+      to: live ?? from, // Any other version may be staged or rolled back.
+      paused: isForPaused || undefined, // Nodes of the previous release reject these two fields.
+      at_restart: undefined as true | undefined,
+      resend_unknown: false,
+    }
   })
   const [reason, setReason] = useState("")
   const [dryRun, setDryRun] = useState<{ requested: typeof request; found: Migration }>()
   const found = dryRun?.requested === request ? dryRun.found : undefined
+  const isSame = request.from === request.to && !request.at_restart
   const path = apiPath("workflows", known.id, "migrations")
   const work = async (button: string) => {
     if (button !== "move") {
@@ -93,21 +107,39 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
         <div className="abreast">
           <SelectField
             label="From"
-            value={`${request.from}`}
-            onText={(text) => setRequest({ ...request, from: Number(text) })}
-            options={used.map(({ version, executions }) => [
-              `${version}`,
-              `Version ${version} (${count(executions)} in progress)`,
-            ])}
+            value={request.paused ? PAUSED[0] : `${request.from}`}
+            onText={(text) =>
+              setRequest(
+                text === PAUSED[0]
+                  ? { ...request, from: undefined, paused: true, at_restart: undefined }
+                  : { ...request, from: Number(text), paused: undefined },
+              )
+            }
+            options={[
+              ...used.map(({ version, executions }): [string, string] => [
+                `${version}`,
+                `Version ${version} (${count(executions)} in progress)`,
+              ]),
+              ...(isCode || isForPaused ? [PAUSED] : []),
+            ]}
+            hint={request.paused && "The executions resume after they have moved."}
           />
           <SelectField
             label="To"
             value={`${request.to}`}
             onText={(text) => setRequest({ ...request, to: Number(text) })}
             options={versionOptions(known, versions)}
-            hint={request.from === request.to && "Choose a different version."}
+            hint={isSame && "Choose a different version."}
           />
         </div>
+        {!request.paused && (
+          <CheckField
+            label="Move at the next restart"
+            hint="Each execution finishes on its version. Its restart uses the target version, which may be incompatible."
+            value={!!request.at_restart}
+            onChange={(isChecked) => setRequest({ ...request, at_restart: isChecked || undefined })}
+          />
+        )}
         <TextField
           label="Reason"
           placeholder="Saved in each execution's history"
@@ -128,7 +160,7 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
         )}
         <footer>
           {/* Both buttons are always shown, so a double click on Dry run migrates nothing. */}
-          <button className={found?.moved ? "" : "primary"} disabled={request.from === request.to}>
+          <button className={found?.moved ? "" : "primary"} disabled={isSame}>
             Dry run
           </button>
           <button className={found?.moved ? "primary" : ""} value="move" disabled={!found?.moved}>
@@ -145,7 +177,7 @@ function Outcome({ of }: { of: Migration }) {
   return (
     <div className="migration">
       <dl className="facts">
-        <Fact name={isDry ? "Can be migrated" : "Migrated"}>
+        <Fact name={isDry ? "Can be migrated" : of.at_restart ? "Move at their next restart" : "Migrated"}>
           <b>{`${count(of.moved)} of ${count(of.total)}`}</b>
         </Fact>
         <Fact name="Cannot be migrated">{count(of.refused)}</Fact>
@@ -249,7 +281,8 @@ export function MigrationList({ id }: { id: string }) {
             {one.status !== "completed" && <StatusMark status={one.status} />}
             <small>{formatTime(one.started_at)}</small>
             <p className="hint">
-              {count(one.moved)} of {count(one.total)} migrated by {nameOf(one.by)}
+              {count(one.moved)} of {count(one.total)} {one.at_restart ? "scheduled" : "migrated"} by{" "}
+              {nameOf(one.by)}
               {one.reason && `: ${one.reason}`}
             </p>
           </li>

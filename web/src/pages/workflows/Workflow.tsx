@@ -4,6 +4,7 @@ import { ChartColumn, History, Pencil, Play, Rocket, Trash2, Zap } from "lucide-
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
 import { apiPath, type ExecutionSummary, type Workflow } from "../../api"
 import { ago, brief, duration, ms } from "../../format"
+import { withHandlerSteps } from "../../code/handlers"
 import { functionStepOf } from "../../code/source"
 import { SourceView } from "../../code/SourceView"
 import { Changes } from "../../components/diff/Changes"
@@ -59,9 +60,11 @@ export function WorkflowPage({ id }: { id: string }) {
   const { data: known, error: labelsError, reload } = useQuery<Labels>(`${path}/labels`)
   const { data: usage } = useQuery<VersionUsage>(`${path}/use`, { gap_ms: 2000 })
   const [dialog, setDialog] = useState<"start" | "delete" | "migrate" | "replay">()
+  const isForPaused = query.get("migrate") === "paused" // Set by links from the home page.
+  const isMigrating = dialog === "migrate" || isForPaused
   const triggers = useTriggerBoxes(id)
   const [labelAction, setLabelAction] = useState<LabelAction>()
-  const choices = useAllVersions(labelAction || dialog === "migrate" ? id : null) ?? versions?.versions
+  const choices = useAllVersions(labelAction || isMigrating ? id : null) ?? versions?.versions
   const isReleasing = !!known && !!runningRelease(known)
   usePolling(reload, 3000, isReleasing) // Refreshes the release's wait reason.
   const hasTabs = usePermission("executions:read")
@@ -83,6 +86,10 @@ export function WorkflowPage({ id }: { id: string }) {
       definition && older?.workflow && against ? diffDefinitions(older.workflow, definition) : undefined,
     [against, definition, older],
   )
+  const shown = useMemo(
+    () => definition && withHandlerSteps(changed?.union ?? definition),
+    [changed, definition],
+  )
   const { data: dataFlow } = useQuery<DataFlow>(
     workflow ? `${path}/data?version=${workflow.version}` : null,
     { gap_ms: 5000 },
@@ -92,7 +99,7 @@ export function WorkflowPage({ id }: { id: string }) {
     () => (dataFlow?.classes.length && !changed ? dataFlowStyles(dataFlow, only) : undefined),
     [dataFlow, only, changed],
   )
-  if (!workflow || !definition)
+  if (!workflow || !definition || !shown)
     return error?.status === 404 ? (
       version && known ? (
         <Empty title={`${id} has no version ${version}`}>
@@ -106,7 +113,6 @@ export function WorkflowPage({ id }: { id: string }) {
     ) : (
       <ProblemNote problem={error} />
     )
-  const shown = changed?.union ?? definition
   const node = shown.nodes?.find((one) => one.id === step)
   const isCode = !!functionStepOf(definition)
   const isLive = workflow.version === workflow.live_version
@@ -301,8 +307,18 @@ export function WorkflowPage({ id }: { id: string }) {
           onClose={() => setLabelAction(undefined)}
         />
       )}
-      {dialog === "migrate" && known && choices && usage && (
-        <MigrateDialog known={known} versions={choices} use={usage} onClose={() => setDialog(undefined)} />
+      {isMigrating && known && choices && usage && (
+        <MigrateDialog
+          known={known}
+          versions={choices}
+          use={usage}
+          isCode={isCode}
+          isForPaused={isForPaused}
+          onClose={() => {
+            setDialog(undefined)
+            updateQueryParams({ migrate: undefined })
+          }}
+        />
       )}
       {dialog === "replay" && <ReplayDialog id={id} onClose={() => setDialog(undefined)} />}
       {triggers.dialog}
