@@ -101,7 +101,7 @@ def open_form(page: Page, name: str) -> Locator:
 
 def check(page: Page) -> None:
     page.evaluate(axe.Axe().axe_script)
-    check_page(page)
+    check_page(page, "dialog" if page.get_by_role("dialog").count() else "main")
     if os.environ.get("SHOTS"):  # SHOT
         n = len(os.listdir("/tmp/sf_shots"))  # SHOT
         for w, h in ((390, 800), (1280, 800)):  # SHOT

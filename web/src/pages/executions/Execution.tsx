@@ -42,7 +42,6 @@ import { callsSoFar, lineMarks, withCalls } from "./calls/callStates"
 import { useCalls } from "./calls/useCalls"
 import { Variables } from "./calls/Variables"
 import { CleanupStatus, raceWinner } from "./Cleanup"
-import { Handlers } from "./handlers/Handlers"
 import { History } from "./History"
 import { Logs } from "./Logs"
 import type { LineageQuery } from "./time-travel/types"
@@ -61,13 +60,14 @@ import {
   withReportedStatus,
 } from "./replay"
 import { StepPanel } from "./StepPanel"
-import { Stream } from "./Stream"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
 import { DIAGNOSIS_POLL_MS, Diagnosis } from "./Diagnosis"
 
 const Compare = lazy(() => import("./compare/Compare"))
 const ForkDialog = lazy(() => import("./ForkDialog"))
+const Handlers = lazy(() => import("./handlers/Handlers"))
+const Stream = lazy(() => import("./Stream"))
 const Lineage = lazy(() => import("./time-travel/Lineage"))
 
 const NARROW = "(max-width: 760px)"
@@ -496,8 +496,10 @@ export function ExecutionPage({ id }: { id: string }) {
                 />
               )}
               {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={choose} />}
-              {tab === "stream" && <Stream id={id} isLive={isLive} />}
-              {tab === "handlers" && <Handlers id={id} handlers={messageHandlers} isLive={isLive} />}
+              <Suspense>
+                {tab === "stream" && <Stream id={id} isLive={isLive} />}
+                {tab === "handlers" && <Handlers id={id} handlers={messageHandlers} isLive={isLive} />}
+              </Suspense>
               {tab === "origin" && lineageQuery && (
                 <Suspense>
                   <Lineage lineageQuery={lineageQuery} seq={position.at} />

@@ -68,7 +68,7 @@ function useStream(id: string, isLive: boolean) {
   return { lines, error }
 }
 
-export function Stream({ id, isLive }: { id: string; isLive: boolean }) {
+export default function Stream({ id, isLive }: { id: string; isLive: boolean }) {
   const { lines, error } = useStream(id, isLive)
   return (
     <>

@@ -7,7 +7,15 @@ import { HandlerDialog } from "./HandlerDialog"
 
 const VERBS = { query: "Run", update: "Send", signal: "Send" }
 
-export function Handlers({ id, handlers, isLive }: { id: string; handlers: Handler[]; isLive: boolean }) {
+export default function Handlers({
+  id,
+  handlers,
+  isLive,
+}: {
+  id: string
+  handlers: Handler[]
+  isLive: boolean
+}) {
   const [chosen, setChosen] = useState<Handler>()
   const maySend = usePermission("executions:operate") && isLive
   return (
