@@ -22,7 +22,7 @@ from cli.ui.hints import with_node
 from cli.ui.output import one_line, print_json
 from thaiyyal.client import ApiError, Client, HandlerRejected, Unreachable, UpdateTimeout
 
-_quiet_s: Final = 3.0
+_quiet_s: Final = 1.0
 """The time after which a command says why an update is still pending."""
 
 payload_option: Final = click.option(

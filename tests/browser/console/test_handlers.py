@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -102,12 +101,6 @@ def open_form(page: Page, name: str) -> Locator:
 def check(page: Page) -> None:
     page.evaluate(axe.Axe().axe_script)
     check_page(page, "dialog" if page.get_by_role("dialog").count() else "main")
-    if os.environ.get("SHOTS"):  # SHOT
-        n = len(os.listdir("/tmp/sf_shots"))  # SHOT
-        for w, h in ((390, 800), (1280, 800)):  # SHOT
-            page.set_viewport_size({"width": w, "height": h})  # SHOT
-            page.wait_for_timeout(400)  # SHOT
-            page.screenshot(path=f"/tmp/sf_shots/{n:02}-{w}.png")  # SHOT
 
 
 def test_an_update_runs_once_despite_a_lost_response_and_a_double_click(
@@ -153,7 +146,9 @@ def test_an_update_runs_once_despite_a_lost_response_and_a_double_click(
     expect(page.get_by_role("row").filter(has_text="update accepted").first).to_contain_text("add, by author")
 
 
-def test_a_pending_update_is_followed_until_it_has_its_reply(editor: Page, client: SyncClient, till: str) -> None:
+def test_a_pending_update_is_followed_until_it_has_its_reply(
+    editor: Page, client: SyncClient, till: str
+) -> None:
     form = open_form(editor, "Send pay")
     button(form, "Send").click()
     expect(form.get_by_role("status")).to_contain_text("pending")
@@ -169,7 +164,9 @@ def test_a_pending_update_is_followed_until_it_has_its_reply(editor: Page, clien
     assert client.update(till, "pay") == "42"
 
 
-def test_only_queries_are_offered_to_a_viewer_and_after_the_end(editor: Page, client: SyncClient, till: str) -> None:
+def test_only_queries_are_offered_to_a_viewer_and_after_the_end(
+    editor: Page, client: SyncClient, till: str
+) -> None:
     page = editor
     buttons = page.get_by_role("tabpanel", name="Handlers").get_by_role("button")
     expect(buttons).to_have_count(4)
@@ -184,10 +181,8 @@ def test_only_queries_are_offered_to_a_viewer_and_after_the_end(editor: Page, cl
     page.get_by_role("tab", name="Timeline").click()
     expect(page.get_by_role("list", name="Step timeline")).to_contain_text("end")
     expect(page.get_by_role("list", name="Step timeline")).not_to_contain_text("pay")
-    check(page)  # SHOT
     page.goto("/#/workflows/till")
     expect(page.locator(".react-flow__node").filter(has_text="update handler")).to_have_count(2)
-    check(page)  # SHOT
 
     viewer = page.context.new_page()
     log_in(viewer, f"/#/login?token={client.access.create_token('till-viewer', role='viewer').text}")
@@ -196,14 +191,15 @@ def test_only_queries_are_offered_to_a_viewer_and_after_the_end(editor: Page, cl
     expect(viewer.get_by_role("tabpanel", name="Handlers").get_by_role("button")).to_have_text(["Run…"])
 
 
-def test_the_home_page_leads_to_the_migration_that_resumes_paused_executions(editor: Page, client: SyncClient) -> None:
+def test_the_home_page_leads_to_the_migration_that_resumes_paused_executions(
+    editor: Page, client: SyncClient
+) -> None:
     page = editor
     deploy(client, BILLING, module="billings")
     ids = [client.start(workflow_id="billing").id for _ in range(2)]
     eventually(lambda: all(client.get(id).status == "paused" for id in ids), what="the pauses")
     page.goto(f"/#/executions/{ids[0]}")
     expect(page.get_by_role("status", name="Wait reasons")).to_contain_text("migrate billing --paused")
-    check(page)  # SHOT
     page.goto("/#/home")
     card = page.get_by_role("region", name="Paused by a bug")
     for text in ("billing (2 executions)", "KeyError", "workflows migrate billing --paused"):
@@ -224,7 +220,9 @@ def test_the_home_page_leads_to_the_migration_that_resumes_paused_executions(edi
     migrate(page.get_by_role("dialog"))
     eventually(lambda: all(client.get(id).status == "waiting" for id in ids), what="the resumed executions")
 
-    deploy(client, BILLING.replace('(await ctx.call(collect))["payed"]', "pass"), module="billings", version="3")
+    deploy(
+        client, BILLING.replace('(await ctx.call(collect))["payed"]', "pass"), module="billings", version="3"
+    )
     page.reload()
     page.get_by_role("button", name="Migrate").click()
     page.get_by_label("Move at the next restart").check()

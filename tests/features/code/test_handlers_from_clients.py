@@ -121,6 +121,7 @@ def test_a_timeout_has_the_key_that_fetches_the_reply(client, till):
     client.signal(till, "open")
     late = raised.value
     assert client.update_result(late.execution_id, late.name, late.update_key) == "done"
+    assert client.update(till, "slow", "a", key='"quoted"') == client.update_result(till, "slow", '"quoted"')
 
 
 async def test_an_update_waits_through_pending_responses(node, till, monkeypatch):
@@ -207,7 +208,9 @@ def test_a_command_that_stops_waiting_prints_the_command_that_fetches_the_reply(
 
 def test_graphql_has_a_query_and_a_mutation_that_runs_once_for_its_key(client, till):
     add = 'mutation($id: ID!) { updateExecution(id: $id, name: "add", payload: {price: 3}) { status result key } }'
-    first, second = (client.graphql(add, {"id": till}, idempotency_key="k").data["updateExecution"] for _ in range(2))
+    first, second = (
+        client.graphql(add, {"id": till}, idempotency_key="k").data["updateExecution"] for _ in range(2)
+    )
     assert first == second == {"status": "COMPLETED", "result": 1, "key": "k/0"}
     read = """query($id: ID!) {
         total: queryExecution(id: $id, name: "total") { result }

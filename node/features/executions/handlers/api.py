@@ -25,6 +25,7 @@ from node.api.shared.updates import PENDING, UpdateView
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.coordinator.engine import KeyedSignal
+from node.coordinator.idempotency import plain_key
 from node.coordinator.state.executions import mailbox as m
 from node.errors import Conflict, Problem, TooLarge
 from node.features.executions.control.keyed_signals import SignalStart, signal_or_start
@@ -158,7 +159,7 @@ async def get_update(
 ) -> Response[UpdateResponse]:
     """Fetch the reply to an earlier update. The responses are those of the update itself."""
     name, until = _name_and_payload(call, UNSET)[0], monotonic() + wait_s
-    view = await call.call_leader(GetUpdate(await execution_id_of(call), name, key, wait_s))
+    view = await call.call_leader(GetUpdate(await execution_id_of(call), name, plain_key(key), wait_s))
     return await _response(call, name, view, until)
 
 

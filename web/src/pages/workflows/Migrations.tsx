@@ -135,7 +135,7 @@ export function MigrateDialog({ known, versions, use, isCode, isForPaused, onClo
         {!request.paused && (
           <CheckField
             label="Move at the next restart"
-            hint="Each execution finishes on its version. Its restart uses the target version, which may be incompatible."
+            hint="Each execution finishes on its version. Its restart uses the target version, which need not be compatible."
             value={!!request.at_restart}
             onChange={(isChecked) => setRequest({ ...request, at_restart: isChecked || undefined })}
           />

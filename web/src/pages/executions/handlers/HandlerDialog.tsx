@@ -1,7 +1,7 @@
 /** The form of one query, update or signal handler, with its reply. */
 
 import { type ReactNode, useEffect, useState } from "react"
-import { apiPath, type Json, type Problem } from "../../../api"
+import { apiPath, type Json, Problem } from "../../../api"
 import type { Handler } from "../../../code/handlers"
 import { Dialog, ProblemNote } from "../../../components/basics"
 import { Form, useIdempotencyKey } from "../../../components/Form"
@@ -94,8 +94,9 @@ function UpdateForm({ id, name, payload, onClose, children }: HandlerFormProps) 
     const body = { payload: await uploadFilesIfLarge(payload), key: keyOf([round, payload]), wait_s: 1 }
     const path = apiPath("executions", id, "updates", name)
     const update = await reader.post<Update>(path, body).catch((problem: Problem) => {
-      if (problem.code === "update_rejected") setRound(round + 1) // It may be accepted later.
-      throw problem
+      if (problem.code !== "update_rejected") throw problem
+      setRound(round + 1) // It may be accepted later.
+      throw new Problem(problem.status, problem.code, problem.message, "The update was rejected.")
     })
     setSent(update)
     return ""
