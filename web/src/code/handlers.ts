@@ -87,15 +87,3 @@ function declarationOf(schema: ReturnType<typeof resolve>, isNeeded: boolean): I
     required: isNeeded && !isNullable,
   }
 }
-
-/** Return the definition with the kind of each handler as the type of its step, which is stored as a `wait_signal`. */
-export function withHandlerSteps(definition: Definition): Definition {
-  const { handlers } = (definition.types ?? {}) as DeclaredTypes
-  if (!handlers) return definition
-  const nodes = definition.nodes?.map((node) => {
-    const name = `${node.data?.name}`
-    const isHandler = node.type === "wait_signal" && Object.hasOwn(handlers, name)
-    return isHandler ? { ...node, type: `${handlers[name].kind} handler` } : node
-  })
-  return { ...definition, nodes }
-}

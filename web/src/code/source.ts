@@ -15,6 +15,21 @@ export const functionStepOf = (definition: Definition | undefined) =>
     ? definition.nodes?.find(({ id, type }) => type === "code" && id === definition.edges![0].source)
     : undefined
 
+export const declaredHandlersOf = (definition: Definition | undefined) =>
+  (definition?.types as { handlers?: Record<string, { kind: string }> } | undefined)?.handlers
+
+/** Return the definition with the kind of each handler as the type of its step, which is stored as a `wait_signal`. */
+export function withHandlerSteps(definition: Definition): Definition {
+  const handlers = declaredHandlersOf(definition)
+  if (!handlers) return definition
+  const nodes = definition.nodes?.map((node) => {
+    const name = `${node.data?.name}`
+    const isHandler = node.type === "wait_signal" && Object.hasOwn(handlers, name)
+    return isHandler ? { ...node, type: `${handlers[name].kind} handler` } : node
+  })
+  return { ...definition, nodes }
+}
+
 /** Return the `file:line` with which the function's error messages start. */
 export const locationIn = (message: string | undefined) => /^(.+?:\d+): /.exec(message ?? "")?.[1]
 

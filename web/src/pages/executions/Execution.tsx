@@ -21,8 +21,7 @@ import {
   pendingStart,
   shortId,
 } from "../../format"
-import { messageHandlersOf } from "../../code/handlers"
-import { functionStepOf } from "../../code/source"
+import { declaredHandlersOf, functionStepOf } from "../../code/source"
 import { SourceView } from "../../code/SourceView"
 import { Canvas } from "../../graph/Canvas"
 import { edgeStatusClass, portTaken } from "../../graph/FlowEdge"
@@ -130,12 +129,11 @@ export function ExecutionPage({ id }: { id: string }) {
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
   const isCode = !!functionStepOf(definition)
-  const messageHandlers = useMemo(() => messageHandlersOf(definition), [definition])
   const tabs = TABS.filter(
     ([name]) =>
       (name !== "origin" || lineageQuery) &&
       (name !== "variables" || isCode) &&
-      (name !== "handlers" || messageHandlers.length),
+      (name !== "handlers" || declaredHandlersOf(definition)),
   )
   const tab: Tab =
     tabs.find(([name]) => name === query.get("tab"))?.[0] ??
@@ -498,7 +496,7 @@ export function ExecutionPage({ id }: { id: string }) {
               {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={choose} />}
               <Suspense>
                 {tab === "stream" && <Stream id={id} isLive={isLive} />}
-                {tab === "handlers" && <Handlers id={id} handlers={messageHandlers} isLive={isLive} />}
+                {tab === "handlers" && <Handlers id={id} definition={definition} isLive={isLive} />}
               </Suspense>
               {tab === "origin" && lineageQuery && (
                 <Suspense>

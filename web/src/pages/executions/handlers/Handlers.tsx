@@ -1,7 +1,8 @@
 /** Lists the handlers of a code workflow, each with a button that opens its form. */
 
 import { useState } from "react"
-import type { Handler } from "../../../code/handlers"
+import type { Definition } from "../../../api"
+import { type Handler, messageHandlersOf } from "../../../code/handlers"
 import { usePermission } from "../../../session"
 import { HandlerDialog } from "./HandlerDialog"
 
@@ -9,11 +10,11 @@ const VERBS = { query: "Run", update: "Send", signal: "Send" }
 
 export default function Handlers({
   id,
-  handlers,
+  definition,
   isLive,
 }: {
   id: string
-  handlers: Handler[]
+  definition?: Definition
   isLive: boolean
 }) {
   const [chosen, setChosen] = useState<Handler>()
@@ -21,7 +22,7 @@ export default function Handlers({
   return (
     <>
       <ul className="message-handlers">
-        {handlers.map((handler) => (
+        {messageHandlersOf(definition).map((handler) => (
           <li key={handler.name}>
             <span>
               <code>{`${handler.name}(${handler.parameter})`}</code>{" "}
