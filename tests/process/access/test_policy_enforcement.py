@@ -107,6 +107,8 @@ class WorkflowResources(NamedTuple):
             path = path.replace("{catalogue}/{name}", "built-in/order")
         if route.name == "getStatistics":  # Counts move between time buckets each minute.
             path += "?parts=1"
+        if route.name == "getUpdate":
+            path += "?key=k"
         return re.sub(r"\{\w+\}", quote(self.name), path)
 
 
