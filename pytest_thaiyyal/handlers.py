@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from node.api.shared.updates import PENDING, check_handler
+from node.authorization.caller import EXECUTION
 from node.coordinator.run import commands as c
+from node.coordinator.run.calls.mailbox import DEADLOCK, would_deadlock
 from node.coordinator.state.executions import mailbox as m
 from node.coordinator.state.executions.execution import Execution
 from node.errors import RequestInvalid
@@ -61,10 +63,13 @@ def run_query(runner: TaskRunner, x: Execution, name: str, payload: bytes) -> An
     return _typed(x, name, response["result"])
 
 
-def post_update(runner: TaskRunner, x: Execution, name: str, payload: bytes, key: str) -> None:
+def post_update(runner: TaskRunner, x: Execution, name: str, payload: bytes, key: str, by: str = "") -> None:
     """Queue an update with an idempotency key that is unique in the test."""
     check_request(runner, x, UPDATE, name, payload)
-    runner.world.apply(c.Signal(x.id, name, payload, key))
+    if would_deadlock(runner.world.state, x, name, key, by):
+        text = f"update {name} was not sent, because a handler of execution {x.id} is waiting for the sender"
+        raise StepFailed(text, code=DEADLOCK, retryable=False)
+    runner.world.apply(c.Signal(x.id, name, payload, key, by))
 
 
 def find_update(runner: TaskRunner, key: str) -> tuple[Execution, m.Update] | None:
@@ -111,7 +116,8 @@ def deliver_update(runner: TaskRunner, request: ExecutionRequest) -> Value:
                 f"execution {x.id} accepts no more updates", code="conflict", retryable=False
             )
         try:
-            post_update(runner, x, request.name, request.payload, request.key)
+            sender = f"{EXECUTION}:{request.key.partition(':')[0]}"
+            post_update(runner, x, request.name, request.payload, request.key, sender)
         except StepFailed as error:
             raise errors.StepFailed(error.message, code=error.code, retryable=False) from None
     runner.world.run()

@@ -78,7 +78,7 @@ def payload_problem(runner: TaskRunner, x: Execution, name: str, payload: bytes)
     if (
         types
         and (schema := types.of_signal(declared))
-        and (found := types.mismatch(schema, codec.decode(payload)))
+        and (found := types.mismatch(schema, codec.decode(payload), name=name))
     ):
         return f"signal {name} was not accepted: payload{found.path} {found.text}"
     return ""

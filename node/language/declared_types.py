@@ -16,6 +16,7 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct
 
+from node.language.spelling import likely_spelling
 from node.language.values import Bytes, Value, json_form
 from thaiyyal.contract.conversion import ConversionError, load
 from thaiyyal.contract.rounded_numbers import may_be_rounded
@@ -105,14 +106,22 @@ class DeclaredTypes(Struct, frozen=True, forbid_unknown_fields=True):
         return self.signals.get(name, self.other_signals)
 
     def mismatch(
-        self, schema: Schema, value: Value, steps: int = steps_max, rounded: Collection[float] = ()
+        self,
+        schema: Schema,
+        value: Value,
+        steps: int = steps_max,
+        rounded: Collection[float] = (),
+        *,
+        name: str = "",
     ) -> Mismatch | None:
         """Return why a value does not match one of the schemas, or None. At most `steps` values are visited.
 
-        `rounded` has the numbers that are known to have lost digits (node/language/rounded_numbers.py).
+        `rounded` has the numbers that are known to have lost digits (node/language/rounded_numbers.py). If `name` is
+        an update, a misspelled field is a mismatch too, because its default would be used instead.
         """
+        is_update = name in self.handlers and self.handlers[name].kind == "update"
         try:
-            return _Check(self.definitions, steps, rounded).value(schema, value)
+            return _Check(self.definitions, steps, rounded, is_update).value(schema, value)
         except _Undecided, RecursionError:
             return None
 
@@ -122,9 +131,12 @@ class _Undecided(Exception):
 
 
 class _Check:
-    __slots__ = ("_definitions", "_rounded", "_steps")
+    __slots__ = ("_definitions", "_refuses_typos", "_rounded", "_steps")
 
-    def __init__(self, definitions: Mapping[str, Schema], steps: int, rounded: Collection[float]) -> None:
+    def __init__(
+        self, definitions: Mapping[str, Schema], steps: int, rounded: Collection[float], refuses_typos: bool
+    ) -> None:
+        self._refuses_typos = refuses_typos
         self._definitions = definitions
         self._rounded = rounded
         self._steps = steps
@@ -191,7 +203,12 @@ class _Check:
             if name not in value:
                 return Mismatch(f".{name}", "is required")
         properties, others = schema.properties, schema.additional_properties
+        absent = properties.keys() - value.keys() if self._refuses_typos else ()
         for name, each in value.items():
+            if absent and name not in properties:
+                self._steps -= 10 * len(absent)
+                if self._steps >= 0 and (meant := likely_spelling(name, sorted(absent), chars_min=4)):
+                    return Mismatch("", f"has an unknown field; did you mean {meant}?")
             if (found := self.value(properties.get(name, others), each)) is not None:
                 # The keys of a dictionary are data.
                 step = f".{name[:100]}" if name in properties or others is False else "[...]"

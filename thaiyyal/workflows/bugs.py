@@ -46,7 +46,7 @@ class BugPause:
     def __init__(self, run: FunctionRun) -> None:
         self._run = run
         self.rule = ""  # The `on_bug` of the latest request (turns.py).
-        self.has_registered = False  # a compensation
+        self.has_effects = False  # It has registered a compensation, or a handler has finished.
         self._is_failing = False  # A bug has not paused the function, which is now unwinding.
         self.found: FunctionBug | None = None
 
@@ -58,7 +58,7 @@ class BugPause:
             return
         run, applies = (
             self._run,
-            self.rule == "pause" or (self.rule == "pause_after_undo" and self.has_registered),
+            self.rule == "pause" or (self.rule == "pause_after_undo" and self.has_effects),
         )
         if applies and run.is_live and not (self._is_failing or run.is_unwinding):
             failure, trace = failure_of(error, run.sites, is_of_task=is_of_task)

@@ -27,7 +27,7 @@ from thaiyyal.workflows.computed_policies import COMPUTABLE
 from thaiyyal.workflows.declarations import NAME, DeclaredWorkflow, declaration_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import problem_of_call
-from thaiyyal.workflows.handlers.declared import QUERY, HandlerSite, find_handlers
+from thaiyyal.workflows.handlers.declared import QUERY, HandlerSite, check_restarts, find_handlers
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, last_name, reachable_sources
 
 _STEP_TYPES: Final = {
@@ -46,6 +46,11 @@ _NOT_CALLABLE: Final = {
     **dict.fromkeys(("for_each", "while_loop", "race", "code", "task"), "write it in Python"),
     "execution_request": "use ctx.execution()",
     **dict.fromkeys(("retry", "timeout", "try_catch"), "use ctx.with_policy() or Python"),
+}
+_OTHER_ENGINES: Final = {
+    "wait_condition": "wait_until",
+    "continue_as_new": "restart",
+    "execute_activity": "call",
 }
 
 _RAW: Final = object()
@@ -136,6 +141,11 @@ class CallSites:
         self.handlers: Final = find_handlers(self.sources, lambda *each: bool(self._policies_of(*each)))
         for handler in self.handlers.values():
             self._add_handler(handler)
+        main = self.sources[0]
+        restarts = (node for source, node in calls if source is main and last_name(node.func) == "restart")
+        check_restarts(
+            main, [each for each in restarts if self.is_context_call(main, each)], self.handlers.values()
+        )
 
     def _add_handler(self, handler: HandlerSite) -> None:
         """Declare the payload of a handler. A step that is never called stands for its messages in the definition."""
@@ -154,6 +164,10 @@ class CallSites:
         called = source.resolve(node.func)
         if not source.is_method and (problem := problem_of_call(called, node) or _problem_of_step(called)):
             raise WorkflowInvalid(problem, source.file, node.lineno)
+        if (ours := _OTHER_ENGINES.get(last_name(node.func))) and self.is_context_call(source, node):
+            raise WorkflowInvalid(
+                f"ctx has no {last_name(node.func)}(); use ctx.{ours}()", source.file, node.lineno
+            )
         if last_name(node.func) == "patched" and self.is_context_call(source, node):
             self.patches[constant_name(source, node, "a patch")] = None
         if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS or _is_foreign(node):

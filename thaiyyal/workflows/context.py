@@ -21,7 +21,7 @@ from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signa
 from thaiyyal.workflows.callbacks import LINK_STEP, Callback, open_callback
 from thaiyyal.workflows.computed_policies import computed_text
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
-from thaiyyal.workflows.durations import sleep_seconds
+from thaiyyal.workflows.durations import loop_seconds, sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.guards import unguarded
 from thaiyyal.workflows.handlers.declared import QUERY, SIGNAL, UPDATE
@@ -305,8 +305,8 @@ class WorkflowContext:
         self, condition: Callable[[], object], /, *, timeout: float | timedelta | None = None
     ) -> _Call[bool]:
         """Wait until `condition()` is true. Raises `TimeoutError` after `timeout` seconds, or that `timedelta`."""
-        seconds = None if timeout is None else sleep_seconds(timeout, self._run.version)
-        return self._run.conditions.wait(condition, seconds)
+        seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
+        return self._run.conditions.wait(condition, None if seconds is None else loop_seconds(seconds))
 
     @property
     def should_restart(self) -> bool:

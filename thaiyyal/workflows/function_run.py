@@ -32,7 +32,7 @@ from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules, WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.guards import Guards
 from thaiyyal.workflows.handlers.conditions import Conditions, current_handler
-from thaiyyal.workflows.handlers.hold import EndedTooEarly, Hold, hold_mark
+from thaiyyal.workflows.handlers.hold import Hold
 from thaiyyal.workflows.handlers.intake import MessageIntake
 from thaiyyal.workflows.handlers.running import Handlers, RunningHandler
 from thaiyyal.workflows.hidden_calls import imported_names, watcher
@@ -134,8 +134,8 @@ class FunctionRun:
         self.new_cut_offs: list[list[Any]] = []
         self.conditions: Final = Conditions()
         self.handlers: Final = Handlers(self)
-        self._hold: Final = Hold(self.loop)
-        self._ends_too_early = self._is_inspected = False
+        self._hold: Final = Hold(self)
+        self._is_inspected = False
         self.intake: Final = MessageIntake(self)
 
     # ---- turns
@@ -188,8 +188,8 @@ class FunctionRun:
         self.loop.now = max(self.loop.now, at - self.started_at)
         self.activity.next_event()
         self._cause, self._emitted = cause, 0
-        if self.handlers.sites and self.generated.marked_at(hold_mark(self.received)) < math.inf:
-            self._hold.start()
+        if self.handlers.sites:
+            self._hold.start_if_marked(self.intake.count)
 
     def commands(self) -> list[list[Any]]:
         """Return the lists of everything that the node does not have yet."""
@@ -209,8 +209,10 @@ class FunctionRun:
         self.loop.ready.appendleft(
             asyncio.Handle(lambda: results.append(read()), (), self.loop, self.context.copy())
         )
+        sets_aside, self.loop.sets_aside = self.loop.sets_aside, None
         with self._new_guards(), contextlib.suppress(_Abandoned):
             self.loop.run_until_idle(only_first=True)
+        self.loop.sets_aside = sets_aside
         if self.failure is not None or not results:
             raise self.failure or StepFailed(_READS_ONLY, code="forbidden_call")
         self.outcome, self.failure, self._random = before
@@ -222,6 +224,7 @@ class FunctionRun:
     def discard(self) -> None:
         """Release the function. Its `finally` blocks run, but can make no call and write no log line."""
         self._is_abandoned, self._log = True, None
+        self._hold.end()
         for _ in range(_DISCARD_ROUNDS_MAX):
             if not self.loop.tasks:
                 return
@@ -256,7 +259,7 @@ class FunctionRun:
             if main and self.supervisor.should_interrupt(
                 is_stuck=not (self.open or self.handlers.is_listening), is_cancelled=self._is_cancelled
             ):
-                self.bugs.judge(self.supervisor.raised, is_of_task=True)
+                self.bugs.judge(self.supervisor.raised, is_of_task=self._is_of_task(self.supervisor.raised))
                 self.activity.is_ending = True
                 main.cancel()
                 self._settle()
@@ -264,8 +267,8 @@ class FunctionRun:
             pass
         if self._load_error is not None:
             raise self._load_error
-        if self._ends_too_early:
-            raise EndedTooEarly(self.received)
+        if self._hold.needed is not None:
+            raise self._hold.needed
         if not (self.open or self.outcome or self._mismatch or self.bugs.found or self.handlers.is_listening):
             text = (
                 "the function waits for something that can never happen, because none of its calls is running"
@@ -296,7 +299,9 @@ class FunctionRun:
         """Do the next thing that an idle function is waiting for, and return whether there was one."""
         hold, handlers = self._hold, self.handlers
         if hold.is_on:
-            if handlers.is_busy() and not self._is_cancelled:
+            if not self._is_cancelled and self.conditions.wake_one(hold.lets_run):
+                return True
+            if not self._is_cancelled and hold.is_awaiting_call():
                 return False
             hold.end()
         elif self.conditions.wake_one():
@@ -334,11 +339,14 @@ class FunctionRun:
             else:
                 call.waiter.set_exception(CallFailed(value["error"], call.location, self.received - 1))
         elif kind == RESULT:
-            for earlier in self.timers.take_earlier(call.waiter):
+            timer = call.waiter
+            for earlier in self.timers.take_earlier(timer):
                 self.loop.ready.append(earlier)
+                self.open[number] = call  # Its handler is still waiting.
                 with contextlib.suppress(_Abandoned):
                     self.loop.run_until_idle()
-            self.loop.ready.append(call.waiter)
+                del self.open[number]
+            self.loop.ready.append(timer)
         else:
             self._abandon(
                 call.location, f"the timer failed: {value['error']['message']}", value["error"]["code"]
@@ -358,18 +366,11 @@ class FunctionRun:
 
     def _is_held(self, number: int) -> bool:
         call = self.open.get(number) if self._hold.is_on else None
-        return call is not None and call.handler is None
+        return call is not None and not self._hold.lets_run(call.handler)
 
     def _wait_for_handlers(self) -> None:
         """Abandon a function that is about to end while a handler waits for a call, to repeat the turn with a hold."""
-        is_first_time = self.is_live and self.generated.marked_at(hold_mark(self.received)) == math.inf
-        if (
-            is_first_time
-            and current_handler.get() is None
-            and not self._is_cancelled
-            and self.handlers.is_busy()
-        ):
-            self._ends_too_early = True
+        if not self._is_cancelled and self._hold.check_end():
             self.stop()
             raise _Abandoned
 
@@ -414,7 +415,7 @@ class FunctionRun:
         elif self.matched is not None:
             self.matched.append([step, location])
         self.calls += 1
-        self.bugs.has_registered |= site.method == "undo"
+        self.bugs.has_effects |= site.method == "undo"
         return number
 
     def _recorded_call(self, number: int) -> list[Any]:
@@ -498,6 +499,7 @@ class FunctionRun:
             raise StepFailed(_READS_ONLY, code="forbidden_call")
         if self.handlers.running:
             self._wait_for_handlers()
+            self.activity.is_ending = True
             self.handlers.interrupt(spares_readers=True)  # The restart would lose their changes.
         restart, self.activity.is_ending = RestartRequested(site, arguments, location), True
         if self.version > 1:
@@ -531,7 +533,7 @@ class FunctionRun:
             await self.loop.end_tasks(closes_generators=self.version > 1)
             self.activity.forgotten.function_ended(self.frame)
         error = self.supervisor.final_error(error)
-        self.bugs.judge(error, is_of_task=error is self.supervisor.raised)
+        self.bugs.judge(error, is_of_task=self._is_of_task(error))
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
         self.new_cut_offs = self.activity.cut_offs() if self.is_live else []
         for number in reversed(self.activity.held_signals.calls()) if error is None or restart else ():
@@ -550,9 +552,12 @@ class FunctionRun:
             self.outcome = "cancelled"
         else:
             self.outcome, self.failed_at = "failed", min([ended_at, *failed_events(error)])
-            self.failure, trace = failure_of(error, self.sites, is_of_task=error is self.supervisor.raised)
+            self.failure, trace = failure_of(error, self.sites, is_of_task=self._is_of_task(error))
             if trace:
                 self.report_log("stderr", trace, {})
+
+    def _is_of_task(self, error: BaseException | None) -> bool:
+        return error is self.supervisor.raised and error is not self.handlers.raised
 
     def _abandon(self, location: str, text: str, code: str) -> None:
         """Fail the function without running any more of its code."""
@@ -598,7 +603,7 @@ class FunctionRun:
 
     def is_patched(self, name: str) -> bool:
         """Return False while the function replays events that it had received before its code had this patch."""
-        since = self.generated.marked_at(f"patch {name}")
+        since = 0 if self._is_inspected else self.generated.marked_at(f"patch {name}")
         if since > self.received and self.is_live:
             self.generated.mark(f"patch {name}", self.received)
         elif since > self.received:

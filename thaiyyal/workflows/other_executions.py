@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, overload
 
 from thaiyyal.contract.conversion import ConversionError
 from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.handlers.conditions import current_handler
 from thaiyyal.workflows.values.stored import refuse_changing_records, refuse_masked, stored_copy
 
 if TYPE_CHECKING:
@@ -64,7 +65,9 @@ class OtherExecution:
         await self._send(arguments, location)
 
     async def _update(self, arguments: dict[str, Any], location: str, hint: Any) -> Any:
-        run = self._run
+        run, handler = self._run, current_handler.get()
+        if handler in run.handlers.running and not handler.site.is_concurrent:
+            arguments = {**arguments, "is_blocking": True}
         sent_at, state = run.loop.now, await self._send(arguments, location)
         while "result" not in state:
             await run.timers.sleep(min(1 + (run.loop.now - sent_at) / 10, _poll_s_max), location)

@@ -13,7 +13,7 @@ from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules
 from thaiyyal.workflows.function_run import NOT_DETERMINISTIC, FunctionRun, Log
-from thaiyyal.workflows.handlers.hold import EndedTooEarly, hold_mark
+from thaiyyal.workflows.handlers.hold import EndedTooEarly
 
 _VERSIONS_DIFFER: Final = "Versions of Python can compute different results"
 
@@ -26,7 +26,7 @@ def start_run(
     A history that started on a definition of version 1 does not say which rules it followed, so each is tried.
     """
 
-    holds: list[int] = []
+    holds: list[tuple[str, int]] = []
 
     def fresh_request() -> dict[str, Any]:
         again: dict[str, Any] = unpack(unchanged) | {"calls": request["calls"]}
@@ -35,8 +35,8 @@ def start_run(
 
     def attempt(given: Mapping[str, Any], rules: Rules) -> tuple[FunctionRun, StepFailed | None]:
         run = FunctionRun(declared, given, rules)
-        for at in holds:
-            run.generated.mark(hold_mark(at), at)
+        for mark, at in holds:
+            run.generated.mark(mark, at)
         run.bugs.rule = given.get("on_bug", "")
         run.context.run(prepare, run)
         try:
@@ -45,12 +45,13 @@ def start_run(
             return run, differs
         except EndedTooEarly as early:
             run.discard()
-            holds.append(early.at)
-            return attempt(fresh_request(), rules)
+            holds.append((early.mark, early.at))
         except BaseException:
             run.discard()
             raise
-        return run, None
+        else:
+            return run, None
+        return attempt(fresh_request(), rules)  # Inside `except`, the function would see that exception.
 
     usual, *others = (
         (CURRENT_RULES, *OLD_RULES) if request.get("version", 1) > 1 else (*OLD_RULES, CURRENT_RULES)

@@ -12,7 +12,7 @@ A request has these fields:
   that the function has taken, whose `call` is `[name, idempotency key]`.
 - `messages`, if there are any: `[name, idempotency key, time, payload]` for the oldest waiting updates and signals.
 - `on_bug`: `pause` if a bug pauses the execution, `pause_after_undo` if it does so once the function has registered a
-  compensation, or "" if it fails the execution.
+  compensation or finished a handler, or "" if it fails the execution.
 
 Without a session, it also has `version` (that of the `code` step), `inputs`, `exact_result` (see
 `stored_result`), `seed`, `started_at`, and the history to compare the function with:
@@ -42,7 +42,7 @@ response is `{"result": …}` or a failure. Otherwise it has:
 - `generated`, if there are any: `[record, events received before]` for each conversion that has generated values,
   such as a default ID. The node does not interpret a record.
 - `messages`, if the function has handlers: `[name, events received before]` for each message that it has taken, with -1
-  for a rejected update. `blocked` has the names of the handlers that cannot start now.
+  for a rejected one. `blocked` has the names of the handlers that cannot start now.
 - `replies`, if there are any: `[idempotency key, status, value]` for each update that has ended.
 - `is_discarded`, if the process has discarded the function.
 - `outcome`, if the function has ended: `completed`, `cancelled`, or `failed` with the event `failed_at`.

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from node.authorization.caller import Caller
+from node.coordinator.run.calls.mailbox import DEADLOCK
 from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE
 from node.coordinator.run.lifecycle.keyed_signals import NO_RECEIVER, RECEIVER_CHANGED
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
@@ -107,7 +108,7 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
         return RequestInvalid(result.message, code=result.code)
     if result.code == RECEIVER_CHANGED:
         return RequestInvalid(result.message, code=CLASSIFICATION_NEEDED, status=409)
-    if result.code in (KEY_IN_USE, NO_RECEIVER):
+    if result.code in (KEY_IN_USE, NO_RECEIVER, DEADLOCK):
         return RequestInvalid(result.message, code=result.code, status=409)
     if result.code == WrongPartition.code:
         return WrongPartition(result.message)

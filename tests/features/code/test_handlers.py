@@ -1,6 +1,8 @@
 """Queries, updates, signal handlers and `wait_until`, through the pytest fixture's engine."""
 
+import contextlib
 from decimal import Decimal
+from textwrap import dedent, indent
 
 import pytest
 
@@ -334,6 +336,124 @@ def test_a_query_cannot_restart(start):
     assert raised.value.code == "forbidden_call"
 
 
+def function(body, inputs=""):
+    return f"from thaiyyal import Rejected\n@workflow\nasync def main(ctx, {inputs}):\n" + indent(
+        dedent(body), "    "
+    )
+
+
+@pytest.mark.parametrize(
+    "handler",
+    [
+        "@ctx.update\ndef change(): book.pages.append(1); return object()",
+        "@ctx.update\ndef change():\n  book.get()\n  raise Rejected('no')",
+        "@ctx.update\ndef change():\n  if book.next_page: raise Rejected('no')",
+        "@ctx.on_signal\ndef change(): book.pages.append(1); raise Rejected('no')",
+    ],
+    ids=["result", "method", "property", "signal"],
+)
+def test_a_rejection_undoes_a_change_that_the_source_hides(start, handler):
+    book = """
+class Book:
+    pages: list
+    def get(self): self.pages.append(1); return 1
+    next_page = property(get)
+book = Book(); book.pages = []
+"""
+    execution = start(function(f"{book}{handler}\nawait ctx.signal('go')\nreturn book.pages"))
+    with contextlib.suppress(StepFailed):
+        (execution.signal if "on_signal" in handler else execution.update)("change")
+    execution.signal("go")
+    assert execution.result() == []
+
+
+def test_an_update_with_a_misspelled_field_is_refused(start):
+    stay = "from dataclasses import dataclass\n@dataclass\nclass Stay:\n  nights: int = 1\n"
+    execution = start(
+        stay + function("@ctx.update\ndef book(stay: Stay): return stay.nights\nawait ctx.signal('go')")
+    )
+    with pytest.raises(StepFailed, match="did you mean nights"):
+        execution.update("book", {"nigths": 5})
+    assert execution.update("book", {"nights": 5, "comment": "late"}) == 5
+
+
+def test_a_restart_from_a_handler_waits_for_the_other_handlers(start):
+    body = """
+        if again:
+            return count
+        @ctx.update(concurrent=True)
+        async def pay():
+            nonlocal count
+            await ctx.call(write, "charge")
+            count += 1
+        @ctx.on_signal
+        def renew():
+            ctx.restart(count=count, again=True)
+        @ctx.query
+        def is_new():
+            return ctx.patched("new")
+        await ctx.wait_until(lambda: False)
+    """
+    execution = start(function(body, "count: int = 0, again: bool = False"))
+    execution.engine.mock("write", "ok", delay=10)
+    paid = execution.start_update("pay")
+    execution.signal("renew")
+    assert execution.query("is_new") is True
+    assert (paid.result(), execution.result()) == (None, 1)
+
+
+@pytest.mark.parametrize(
+    ("wait", "second"),
+    [("await asyncio.wait_for(done.wait(), 50)", 7), ("while not done.is_set(): await ctx.sleep(5)", 10)],
+)
+def test_a_timeout_or_a_poll_does_not_hold_back_the_lines_that_it_waits_for(start, wait, second):
+    handler = f"@ctx.update\nasync def watch():\n  {wait}\n  return ctx.now().second"
+    execution = start(function(f"done = asyncio.Event()\n{handler}\nawait ctx.sleep(7)\ndone.set()"))
+    assert execution.update("watch") == second
+
+
+def test_a_bug_in_a_handler_that_holds_the_end_pauses(start):
+    handler = "@ctx.update\nasync def late():\n  await ctx.sleep(2)\n  1 / 0"
+    execution = start(function(f"{handler}\nawait ctx.call(write, 'charge')\nawait ctx.sleep(1)"))
+    execution.start_update("late")
+    execution.engine.advance(5)
+    assert execution.status == "paused"
+
+
+def test_handled_signals_are_something_to_lose(start):
+    execution = start(
+        function(
+            "seen = []\n@ctx.on_signal\ndef earn(given): seen.append(given['n'])\nawait ctx.signal('go')"
+        )
+    )
+    execution.signal("earn", {"n": 500})
+    execution.signal("earn", {"m": 5})
+    assert execution.status == "paused"
+
+
+def test_the_second_of_two_handlers_that_update_each_other_gets_an_error(start):
+    body = """
+        @ctx.update
+        async def transfer(to: str):
+            await ctx.sleep(1)
+            return await ctx.execution(to).update("credit")
+        @ctx.update
+        def credit():
+            return "credited"
+        await ctx.signal("go")
+    """
+    first = start(function(body))
+    second = first.engine.start(first.module.main)
+    sent, refused = first.start_update("transfer", second.id), second.start_update("transfer", first.id)
+    outcomes = []
+    for each in (sent, refused, first.start_update("transfer", first.id)):
+        try:
+            outcomes.append(each.result())
+        except StepFailed as error:
+            outcomes.append(error.code)
+    assert sorted(outcomes) == ["credited", "deadlock", "deadlock"]
+
+
 def test_a_signal_that_arrived_before_a_timer_is_handled_before_it(drive):
     driver = drive("""
         @workflow
@@ -395,11 +515,21 @@ def test_a_retry_takes_the_later_signals_again(drive):
             "  @ctx.on_signal\n  def b(item): items.append(item)",
             "concurrent=True",
         ),
+        ("@ctx.update\n  def a(new): items = new", "write `nonlocal items`"),
+        (
+            "@ctx.on_signal\n  def a(): done = True\n  done = False\n  await ctx.wait_until(lambda: done)",
+            "nonlocal done",
+        ),
+        ("@ctx.update\n  def a(): given.append(1)\n  ctx.restart()", "pass given=given"),
+        ("class A:\n    @ctx.update\n    def a(self): pass", "cannot be a method"),
+        ("@ctx.signal\n  def a(): pass", "@ctx.on_signal"),
+        ("@ctx.update\n  def a(): pass\n  @a.validator\n  def b(): pass", "raise Rejected"),
+        ("await ctx.wait_condition(lambda: items)", "use ctx.wait_until"),
         ("ctx.on_signal('a')(print)", "as its decorator"),
         ("ctx.wait_until(lambda: items)", "unless it is awaited"),
     ],
 )
 def test_deployment_refuses_these_handlers(load, handler, advice):
-    load(f"@workflow\nasync def main(ctx):\n  items = []\n  {handler}")
+    load(f"@workflow\nasync def main(ctx, given: list = []):\n  items = []\n  {handler}")
     with pytest.raises(WorkflowInvalid, match=advice):
         definition_of(registered()["main"])

@@ -16,16 +16,14 @@ class Conditions:
     """The conditions that the tasks of one function wait for, oldest first."""
 
     def __init__(self) -> None:
-        self.waiting: Final[dict[asyncio.Future[None], Callable[[], object]]] = {}
+        self.waiting: Final[dict[asyncio.Future[None], tuple[Callable[[], object], Any]]] = {}
 
     async def wait(self, condition: Callable[[], object], timeout_s: float | None) -> bool:
         """Return when the condition holds. Raises `TimeoutError`."""
         if _holds(condition):
             return True
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.waiting[future] = condition
-        # The timer must not hold the end of the function, which may be what a handler waits for.
-        token = current_handler.set(None)
+        self.waiting[future] = condition, current_handler.get()
         try:
             async with asyncio.timeout(timeout_s):
                 await future
@@ -34,13 +32,12 @@ class Conditions:
                 raise TimeoutError("the condition of ctx.wait_until() did not hold in time") from None
         finally:
             del self.waiting[future]
-            current_handler.reset(token)
         return True
 
-    def wake_one(self) -> bool:
+    def wake_one(self, may_run: Callable[[Any], bool] | None = None) -> bool:
         """Wake the first task whose condition holds. It runs before any other, so the condition still holds then."""
-        for future, condition in self.waiting.items():
-            if future.done():
+        for future, (condition, handler) in self.waiting.items():
+            if future.done() or (may_run is not None and not may_run(handler)):
                 continue
             try:
                 if not _holds(condition):

@@ -12,7 +12,14 @@ from thaiyyal.contract.conversion import hints_of, problem_of
 from thaiyyal.contract.docstrings import read_docstring
 from thaiyyal.workflows.declarations import NAME
 from thaiyyal.workflows.errors import WorkflowInvalid
-from thaiyyal.workflows.handlers.side_effects import HandlerNode, endless_wait, first_change, inert_lines
+from thaiyyal.workflows.handlers.side_effects import (
+    HandlerNode,
+    changed_names,
+    endless_wait,
+    first_change,
+    forgotten_nonlocal,
+    inert_lines,
+)
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, last_name
 
 SIGNAL, UPDATE, QUERY = "signal", "update", "query"
@@ -37,6 +44,9 @@ class HandlerSite:
     line: int
     inert_until: int  # See `inert_lines`.
     inert_from: int
+    inert_names: frozenset[str]  # The variables in the lines up to `inert_until`.
+    while_loops: tuple[range, ...]  # Their lines.
+    changes: frozenset[str]  # See `changed_names`.
 
 
 def find_handlers(
@@ -50,6 +60,18 @@ def find_handlers(
         for node in source.walk():
             for decorator in node.decorator_list if isinstance(node, HandlerNode) else ():
                 method = decorator.func if isinstance(decorator, ast.Call) else decorator
+                if (
+                    isinstance(method, ast.Attribute)
+                    and method.attr == "signal"
+                    and is_context(source, method.value)
+                ):
+                    _refuse(source, decorator, "a signal handler is declared with @ctx.on_signal")
+                if last_name(method) == "validator" and any(
+                    last_name(getattr(method, "value", method)) == each.name for each in exclusive
+                ):
+                    _refuse(
+                        source, decorator, "an update has no validator; raise Rejected before its first await"
+                    )
                 if (
                     isinstance(method, ast.Attribute)
                     and method.attr in _KINDS
@@ -84,6 +106,22 @@ def find_handlers(
     return found
 
 
+def check_restarts(
+    source: FunctionSource, restarts: Iterable[ast.Call], handlers: Iterable[HandlerSite]
+) -> None:
+    """Raise `WorkflowInvalid` if a restart leaves out an input of the workflow function that a handler changes."""
+    inputs = {each.arg for each in ast.walk(source.node.args) if isinstance(each, ast.arg)}
+    for call in restarts:
+        given = {each.arg for each in call.keywords}
+        for handler in handlers if None not in given else ():
+            if handler.file == source.file and (lost := sorted((handler.changes & inputs) - given)):
+                text = (
+                    f"{handler.name} changes {lost[0]}, but this restart would go back to its value at the start; "
+                    f"pass {lost[0]}={lost[0]}"
+                )
+                _refuse(source, call, text)
+
+
 def _refuse(source: FunctionSource, node: ast.stmt | ast.expr, text: str) -> NoReturn:
     raise WorkflowInvalid(text, source.file, node.lineno)
 
@@ -108,6 +146,14 @@ def _read_handler(source: FunctionSource, node: HandlerNode, kind: str, decorato
     if kind == QUERY and (change := first_change(node)):
         text = f"query {name} must not change {ast.unparse(change)}; work on a copy, or use @ctx.update"
         _refuse(source, change, text)
+    if kind != QUERY and (local := forgotten_nonlocal(source, node)):
+        text = (
+            f"this assignment creates a new variable, so the function's {local.id} would not change; "
+            f"write `nonlocal {local.id}` at the start of {node.name}, or use another name"
+        )
+        _refuse(source, local, text)
+    if any(isinstance(each, ast.ClassDef) and node in each.body for each in source.walk()):
+        _refuse(source, node, f"{kind} {name} cannot be a method; declare a function that calls the method")
     parameters = [*node.args.posonlyargs, *node.args.args]
     if parameters[1:] or node.args.kwonlyargs or node.args.vararg or node.args.kwarg:
         text = f"{kind} {name} can have one parameter, for its payload; use a dataclass for several values"
@@ -119,7 +165,8 @@ def _read_handler(source: FunctionSource, node: HandlerNode, kind: str, decorato
             _refuse(source, node, f"{kind} {name}: {problem}")
     # A sender of signals, such as a webhook, may not be able to leave its payload out.
     hint = hints["payload"] if parameter else Any if kind == SIGNAL else type(None)
-    inert_until, inert_from = inert_lines(source, node)
+    inert_until, inert_from = inert_lines(source, node) if len(node.decorator_list) == 1 else (0, 2**31)
+    parts = list(ast.walk(node))
     return HandlerSite(
         kind,
         name,
@@ -131,7 +178,13 @@ def _read_handler(source: FunctionSource, node: HandlerNode, kind: str, decorato
         signature,
         source.file,
         node.lineno,
-        *((inert_until, inert_from) if len(node.decorator_list) == 1 else (0, 2**31)),
+        inert_until,
+        inert_from,
+        frozenset(each.id for each in parts if isinstance(each, ast.Name) and each.lineno <= inert_until),
+        tuple(
+            range(each.lineno, (each.end_lineno or 0) + 1) for each in parts if isinstance(each, ast.While)
+        ),
+        frozenset(changed_names(node)),
     )
 
 

@@ -1,7 +1,7 @@
 """Runs the update and signal handlers of one function, and collects their replies.
 
 A *message* is an update or a signal for a handler. It waits on the leader until its handler can start, and only then
-becomes an event. An update that fails before its first `await` never does, so its effects on the function are undone.
+becomes an event. One that is rejected before its first `await` never does, so its effects on the function are undone.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import itertools
-import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -23,6 +22,7 @@ from thaiyyal.workflows.event_loop import WorkflowTask
 from thaiyyal.workflows.failures import RestartRequested, failure_of, first_member
 from thaiyyal.workflows.handlers.conditions import current_handler
 from thaiyyal.workflows.handlers.declared import QUERY, SIGNAL, UPDATE, HandlerSite
+from thaiyyal.workflows.handlers.side_effects import was_inert
 from thaiyyal.workflows.values.stored import stored_copy
 
 if TYPE_CHECKING:
@@ -43,12 +43,13 @@ def reply_of(site: HandlerSite, result: Any) -> Any:
 class RunningHandler:
     """One run of a handler. `key` is the idempotency key of an update."""
 
+    number: int  # of its message, from 1
     site: HandlerSite
     key: str
     task: WorkflowTask | None = None
     has_waited: bool = False
     is_rejected: bool = False
-    has_changed_nothing: bool = False  # The source shows that, if it is rejected.
+    has_changed_nothing: bool = True  # Certainly so, if it is rejected.
 
 
 class Handlers:
@@ -59,6 +60,8 @@ class Handlers:
         self.functions: Final[dict[str, Callable[..., Any]]] = {}
         self.running: Final[dict[RunningHandler, None]] = {}
         self.new_replies: list[list[Any]] = []
+        self.raised: BaseException | None = None
+        """The first exception of a handler that ends the function."""
         self._finished: asyncio.Future[None] | None = None
 
     def register(self, kind: str, name: str, function: Callable[..., Any]) -> None:
@@ -92,9 +95,9 @@ class Handlers:
         calls = self._run.open.values() if self.running else ()
         return any(call.handler in self.running and call.waiter is not None for call in calls)
 
-    def start(self, name: str, key: str, payload: Any) -> RunningHandler:
+    def start(self, number: int, name: str, key: str, payload: Any) -> RunningHandler:
         """Run a handler up to its first `await`. The function must be idle."""
-        loop, handler = self._run.loop, RunningHandler(self.sites[name], key)
+        loop, handler = self._run.loop, RunningHandler(number, self.sites[name], key)
         context, first_number = self._run.context.copy(), next(loop.numbers)
         context.run(current_handler.set, handler)
         self.running[handler] = None
@@ -109,6 +112,11 @@ class Handlers:
     def location_of(self, site: HandlerSite) -> str:
         """Return the source line of a handler, as `file:line`."""
         return f"{self._run.sites.own.name_of(site.file)}:{site.line}"
+
+    def line_of(self, handler: RunningHandler) -> int:
+        """Return the line at which a handler waits, or -1."""
+        frame = None if handler.task is None else next(self._run.activity.frames_of(handler.task), None)
+        return -1 if frame is None else frame.f_lineno
 
     def arguments(self, site: HandlerSite, payload: Any) -> list[Any]:
         """Convert a payload to the arguments of its handler. Raises `Rejected`."""
@@ -129,16 +137,21 @@ class Handlers:
     async def _handle(self, handler: RunningHandler, payload: Any) -> None:
         site = handler.site
         try:
-            result = self.functions[site.name](*self.arguments(site, payload))
+            handler.has_changed_nothing = not may_generate(site.hint)
+            arguments = self.arguments(site, payload)
+            handler.has_changed_nothing = False
+            result = self.functions[site.name](*arguments)
             result = await result if inspect.iscoroutine(result) else result
             if site.kind == UPDATE:
                 self._reply(handler, COMPLETED, reply_of(site, result))
+            self._run.bugs.has_effects = True
         except asyncio.CancelledError:
-            text = f"update {site.name} was interrupted, because its execution has ended or restarted"
+            text = f"update {site.name} was cancelled, or its execution has ended or restarted"
             self._reply(handler, INTERRUPTED, {"code": "update_interrupted", "message": text})
             raise
         except (Exception, BaseExceptionGroup, SystemExit, RestartRequested) as error:
             if not self._handle_error(handler, error):
+                self.raised = self.raised or error
                 raise
         finally:
             del self.running[handler]
@@ -151,17 +164,14 @@ class Handlers:
         if isinstance(first, RestartRequested):
             self._reply(handler, COMPLETED, None)
             return False
-        if site.kind == SIGNAL:
-            if isinstance(first, Rejected):
-                self._run.report_log("stderr", f"signal {site.name} was rejected: {first.message}", {})
-            return isinstance(first, Rejected)
+        if site.kind == SIGNAL and not isinstance(first, Rejected):
+            return False
         handler.is_rejected = not handler.has_waited
-        lines = [
-            line
-            for frame, line in traceback.walk_tb(error.__traceback__)
-            if frame.f_code.co_filename == site.file
-        ]
-        handler.has_changed_nothing = (lines or [0])[0] <= site.inert_until and not may_generate(site.hint)
+        if handler.is_rejected and not may_generate(site.hint):
+            handler.has_changed_nothing |= was_inert(error, site.file, site.inert_until, site.inert_names)
+        if site.kind == SIGNAL:
+            self._run.report_log("stderr", f"signal {site.name} was rejected: {first}", {})
+            return True
         ends_function = handler.has_waited and is_bug(error)
         self._reply(
             handler, REJECTED if handler.is_rejected else FAILED, self.error_of(error, logs=not ends_function)
@@ -203,8 +213,7 @@ class Handlers:
             task = handler.task
             if task is None or task.cancelling() or handler is current_handler.get():
                 continue
-            frame = next(self._run.activity.frames_of(task), None)
-            if not (spares_readers and frame is not None and frame.f_lineno >= handler.site.inert_from):
+            if not (spares_readers and self.line_of(handler) >= handler.site.inert_from):
                 found |= task.cancel()
         return found
 

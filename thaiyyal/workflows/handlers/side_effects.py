@@ -3,15 +3,41 @@
 from __future__ import annotations
 
 import ast
+import traceback
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import is_dataclass
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
 from typing import Final
+from uuid import UUID
 
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, last_name
 
 HandlerNode = ast.FunctionDef | ast.AsyncFunctionDef
 
 _READERS: Final = (len, isinstance, str, repr, int, float, bool, abs, round, min, max, sum, any, all, sorted)
+_PLAIN_TYPES: Final = frozenset(
+    {
+        type(None),
+        bool,
+        int,
+        float,
+        str,
+        bytes,
+        Decimal,
+        date,
+        datetime,
+        timedelta,
+        UUID,
+        list,
+        tuple,
+        dict,
+        set,
+        frozenset,
+    }
+)
 _READING_METHODS: Final = frozenset(
     {"get", "keys", "values", "items", "startswith", "endswith", "lower", "upper", "strip", "join", "now"}
 )
@@ -59,11 +85,42 @@ def inert_lines(source: FunctionSource, handler: HandlerNode) -> tuple[int, int]
     return others[0].lineno - 1, last.lineno if only_waits else (last.end_lineno or 0) + 1
 
 
+def was_inert(error: BaseException, file: str, until: int, names: Collection[str]) -> bool:
+    """Return whether a handler has raised an exception within its first inert lines, whose variables have `names`.
+
+    Reading a variable is inert only if its value has no code of the user's, such as a property, and is no iterator.
+    """
+    own = (
+        (frame, line)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if frame.f_code.co_filename == file
+    )
+    frame, line = next(own, (None, 0))
+    if frame is None or line > until:
+        return False
+    return all(_is_plain(type(value)) for name, value in frame.f_locals.items() if name in names)
+
+
+def _is_plain(kind: type) -> bool:
+    if kind in _PLAIN_TYPES or issubclass(kind, Enum) or kind.__module__ == "thaiyyal.workflows.context":
+        return True
+    members = [each for base in kind.__mro__[:-1] for each in vars(base).items()]
+    return is_dataclass(kind) and not any(
+        name in _READING_METHODS or name in ("__iter__", "__getattr__") or isinstance(each, property)
+        for name, each in members
+    )
+
+
 def _is_inert(source: FunctionSource, node: ast.AST, shared: set[str]) -> bool:
     if isinstance(node, ast.stmt):
         return isinstance(node, _INERT_STATEMENTS)
-    if isinstance(node, ast.Name | ast.Attribute):
-        return isinstance(node.ctx, ast.Load) or (isinstance(node, ast.Name) and node.id not in shared)
+    if isinstance(node, ast.Name):
+        return isinstance(node.ctx, ast.Load) or node.id not in shared
+    if isinstance(
+        node, ast.Attribute
+    ):  # `was_inert` checks the types of variables, but not those of their parts.
+        is_known = isinstance(node.value, ast.Name | ast.Constant) or source.resolve(node) is not UNKNOWN
+        return isinstance(node.ctx, ast.Load) and is_known
     if isinstance(node, ast.Call):
         called = source.resolve(node.func)
         return (
@@ -76,19 +133,22 @@ def _is_inert(source: FunctionSource, node: ast.AST, shared: set[str]) -> bool:
 
 def first_change(handler: HandlerNode) -> ast.expr | None:
     """Return the first expression that visibly changes a variable or an object of the enclosing function."""
+    return next(_changes(handler), None)
+
+
+def _changes(handler: HandlerNode) -> Iterator[ast.expr]:
     shared, nodes = shared_names(handler), [each for part in handler.body for each in ast.walk(part)]
     own = {each.arg for each in ast.walk(handler) if isinstance(each, ast.arg)} | stored_names(nodes) - shared
     for node in nodes:
         if isinstance(node, ast.Name) and node.id in shared and not isinstance(node.ctx, ast.Load):
-            return node
+            yield node
         changed = None
         if isinstance(node, ast.Attribute | ast.Subscript) and not isinstance(node.ctx, ast.Load):
             changed = node
         elif isinstance(node, ast.Call) and last_name(node.func) in _CHANGING_METHODS:
             changed = node.func if isinstance(node.func, ast.Attribute) else None
-        if (root := _root(changed)) is not None and root.id not in own:
-            return changed
-    return None
+        if changed is not None and (root := _root(changed)) is not None and root.id not in own:
+            yield changed
 
 
 def endless_wait(
@@ -114,6 +174,38 @@ def endless_wait(
         if any(each in theirs for each in changes) and max(others.values(), default=0) <= 1:
             return call
     return None
+
+
+def forgotten_nonlocal(source: FunctionSource, handler: HandlerNode) -> ast.Name | None:
+    """Return an assignment that makes a local variable, although the enclosing function has state of that name."""
+    inside = set(ast.walk(handler))
+    if handler is source.node:
+        return None
+    nested = [
+        each for each in source.walk() if isinstance(each, HandlerNode | ast.Lambda) and each is not handler
+    ]
+    in_nested = {part for each in nested if handler not in ast.walk(each) for part in ast.walk(each)}
+    own = [each for each in source.walk() if each not in inside and each not in in_nested]
+    variables = stored_names(own) | {each.arg for each in own if isinstance(each, ast.arg)}
+    # The others are temporary variables, whose names a handler may use too.
+    state = stored_names(each for each in own if getattr(each, "lineno", 0) < handler.lineno)
+    state |= {each.arg for each in own if isinstance(each, ast.arg)}
+    for each in nested:
+        names = {part.id for part in ast.walk(each) if isinstance(part, ast.Name)}
+        state |= (names - stored_names(ast.walk(each)) | shared_names(each)) & variables
+    state -= shared_names(handler) | {each.arg for each in inside if isinstance(each, ast.arg)}
+    for node in ast.walk(handler):
+        targets = node.targets if isinstance(node, ast.Assign) else []
+        targets = [node.target] if isinstance(node, ast.AugAssign | ast.AnnAssign) else targets
+        for part in (each for target in targets for each in ast.walk(target)):
+            if isinstance(part, ast.Name) and isinstance(part.ctx, ast.Store) and part.id in state:
+                return part
+    return None
+
+
+def changed_names(handler: HandlerNode) -> set[str]:
+    """Return the variables of the enclosing function that a handler visibly changes."""
+    return {root.id for each in _changes(handler) if (root := _root(each)) is not None}
 
 
 def _possible_changes(source: FunctionSource) -> Iterator[ast.Name]:

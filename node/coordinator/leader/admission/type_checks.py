@@ -152,7 +152,7 @@ class TypeChecks:
             return
         asks = is_whole and (schema.needs_code or _TAG in plain)
         value = await _run(plain, lambda _: codec.decode(plain))
-        if mismatch := await _run(plain, partial(types.mismatch, schema, value)):
+        if mismatch := await _run(plain, partial(types.mismatch, schema, value, name=name)):
             problem = Problem(f"payload{mismatch.path}", f"payload{mismatch.path} {mismatch.text}")
         elif asks and (found := await self._ask(tenant, compiled, name, value)):
             problem = Problem(found[0], f"{found[0]}: {_reason(found[1], is_encrypted)}")

@@ -1,6 +1,6 @@
 """Maintains the queue of messages for a function's handlers, and the records of its updates.
 
-A message becomes an event only when a turn has taken it, so a rejected update leaves no history, and a restart can pass
+A message becomes an event only when a turn has taken it, so a rejected one leaves no history, and a restart can pass
 the others on. Changing a limit changes a rule of `apply`.
 """
 
@@ -10,6 +10,7 @@ from collections import Counter
 from itertools import pairwise
 from typing import Final
 
+from node.authorization.caller import EXECUTION
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions import mailbox as m
 from node.coordinator.state.executions.active_time import update_stopwatch
@@ -17,13 +18,17 @@ from node.coordinator.state.executions.call_history import NEVER, CallEvent, Cal
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import State
 from node.language.messages import Spawn, Turn
 from node.language.v2.steps.code import QUERY, SIGNAL, UPDATE
+from node.language.v2.steps.execution_requests import BLOCKING
 from node.values.references import full_size
 
 refused_updates_max: Final = 1000
 """The number of rejected updates whose errors an execution retains."""
 _ERROR_BYTES_MAX: Final = 256 * 1024  # of all those errors
+_CYCLE_MAX: Final = 1000
+DEADLOCK: Final = "deadlock"
 _REPLIES: Final = (m.COMPLETED, m.FAILED, m.REJECTED, m.INTERRUPTED)
 
 
@@ -83,6 +88,23 @@ def passed_on(box: m.Mailbox | None) -> m.Mailbox | None:
     return m.Mailbox(waiting, [], {each.key: box.updates.pop(each.key) for each in waiting if each.key})
 
 
+def would_deadlock(state: State, x: Execution, name: str, key: str, by: str) -> bool:
+    """Return whether an update would wait for a handler that waits for its sender, perhaps through others."""
+    if not key.endswith(BLOCKING) or x.mailbox is None or name not in x.mailbox.blocked:
+        return False
+    pending = [by]
+    for sender in pending:
+        if sender == f"{EXECUTION}:{x.id}":
+            return True
+        found = state.executions.get(sender.removeprefix(f"{EXECUTION}:"))
+        if found is not None and (box := found.mailbox) is not None and len(pending) < _CYCLE_MAX:
+            waiting = [
+                each.by for each in box.waiting if each.key.endswith(BLOCKING) and each.name in box.blocked
+            ]
+            pending += [each for each in (*box.served.values(), *waiting) if each not in pending]
+    return False
+
+
 def mailbox_problem(x: Execution, program: Program, history: CallHistory, turn: Turn) -> bool:
     """Return whether the messages and replies of a turn do not match the mailbox."""
     box = x.mailbox
@@ -122,6 +144,9 @@ def apply_messages(t: Transition, x: Execution, history: CallHistory, spawn: Spa
         )
         history.size += full_size((payload,))
         box.taken += 1
+        x.has_written = True
+        if message.key.endswith(BLOCKING) and name in turn.blocked:
+            box.served[message.key] = message.by
         if message.key:
             box.updates[message.key].status = m.RUNNING
             x.journal.append(operation_entry(t.now, "update_accepted", name=name, by=message.by))
@@ -134,7 +159,7 @@ def apply_messages(t: Transition, x: Execution, history: CallHistory, spawn: Spa
         t.count_bytes(x, len(item) - len(update.reply))
         t.retain_payloads(x, item)
         update.status, update.reply = status, item
-        x.has_written |= status == m.COMPLETED
+        box.served.pop(key, None)
         if status == m.REJECTED:
             _remember_refusal(t, x, box, key)
         else:

@@ -15,6 +15,7 @@ from node.coordinator.run.approvals.approval_quorum import (
 from node.coordinator.run.approvals.approval_requests import remind
 from node.coordinator.run.approvals.decisions import may_still_wait, waiting_attempt_key, waiting_for
 from node.coordinator.run.calls.events import message_refusal
+from node.coordinator.run.calls.mailbox import DEADLOCK, would_deadlock
 from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.run.interventions.operator_actions import return_undispatched
 from node.coordinator.run.lifecycle.activation import grant_write
@@ -363,6 +364,12 @@ class Signal(Command, frozen=True, tag=8):
         program = t.state.definitions[x.plan].program
         if self.name in program.plan.message_handlers and (full := message_refusal(t.state, x, self.payload)):
             return CommandRefused("overloaded", full, limit="journal_max")
+        if would_deadlock(t.state, x, self.name, self.key or "", self.by):
+            text = (
+                f"update {self.name} was not sent, because a handler of execution {x.id} is waiting for the sender, "
+                "and handlers run one at a time; send a signal instead, or declare one of them with concurrent=True"
+            )
+            return CommandRefused(DEADLOCK, text)
         to = self._target(x)
         if to is None and not _is_awaited(x, program, self):
             return CommandRefused(

@@ -107,7 +107,7 @@ def reused_signal_key(earlier: str | None, digest: str) -> CommandRefused | None
     """Return a refusal if the digests of two signals with the same idempotency key are both known, and differ."""
     if not earlier or not digest or earlier == digest:
         return None
-    text = "the idempotency key was used for a signal with another name, payload or step"
+    text = "the idempotency key was used for a signal or an update with another name, payload or step"
     return CommandRefused("idempotency_key_reused", text)
 
 

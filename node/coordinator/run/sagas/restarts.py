@@ -39,6 +39,7 @@ def end_before_restart(t: Transition, x: Execution) -> None:
     """Complete `x` without notifying its parent or its trigger. A replay does only this part of a restart."""
     assert x.saga is not None
     x.saga.restarted_as = _successor_id(t, x)
+    passed_on(x.mailbox)
     x.journal.append(operation_entry(t.now, "execution_restarted", restarted_as=x.saga.restarted_as))
     finish(t, x, "completed")
 

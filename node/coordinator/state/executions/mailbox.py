@@ -44,6 +44,9 @@ class Mailbox(Struct, array_like=True):
     refused: list[str] = []  # The keys of the latest rejected updates, which alone are retained.
     taken: int = 0  # The number of messages in the history.
     reply_bytes: int = 0  # The size of the replies to the updates among them.
+    served: dict[
+        str, str
+    ] = {}  # The senders of the running updates that block a handler here and there, by key.
 
     @property
     def is_due(self) -> bool:

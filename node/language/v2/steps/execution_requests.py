@@ -18,6 +18,8 @@ from node.language.values import Value
 
 EXECUTION_REQUEST: Final = "execution_request"
 payload_bytes_max: Final = 1024 * 1024
+BLOCKING: Final = "/blocking"
+"""The end of the idempotency key of an update whose sender can start no other handler until it has the reply."""
 NO_PAYLOAD: Final = codec.encode(None)
 _Name = Annotated[str, Meta(max_length=200)]
 
@@ -53,7 +55,12 @@ def request_of(step: Step, idempotency_key: str) -> ExecutionRequest:
         if name in data["request"]
     }
     try:
-        given = {"key": idempotency_key, **fields, "payload": payload, "workflow": data.get("workflow") or ""}
+        given = {
+            "key": idempotency_key + BLOCKING * bool(data["request"].get("is_blocking")),
+            **fields,
+            "payload": payload,
+            "workflow": data.get("workflow") or "",
+        }
         return msgspec.convert(given, ExecutionRequest)
     except msgspec.ValidationError as error:
         raise StepFailed(f"the request is invalid: {error}", code="invalid_data", retryable=False) from None
