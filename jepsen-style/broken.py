@@ -71,6 +71,21 @@ def stale_reads() -> None:
     _patch(ClusterEngine, "call_leader", ask)
 
 
+def stale_queries() -> None:
+    """Make a workflow query repeat its previous result for an execution, if that is less than 0.2 s old."""
+    from node.features.executions.handlers.copies import FunctionCopies
+
+    original = FunctionCopies.answer
+    latest: dict[str, tuple[float, Any]] = {}
+
+    async def answer(self: Any, x: Any, *arguments: Any) -> Any:
+        if x.id not in latest or latest[x.id][0] < time.monotonic() - 0.2:
+            latest[x.id] = time.monotonic(), await original(self, x, *arguments)
+        return latest[x.id][1]
+
+    _patch(FunctionCopies, "answer", answer)
+
+
 def lost_tail() -> None:
     """Truncate the log at every start, as if the last acknowledged entries had never been synced."""
     from node.coordinator.replica import Replica
@@ -276,6 +291,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
     "double-dispatch": double_dispatch,
     "repeated-writes": repeated_writes,
     "stale-reads": stale_reads,
+    "stale-queries": stale_queries,
     "lost-tail": lost_tail,
     "lost-events": lost_events,
     "no-slots": no_slots,

@@ -44,6 +44,7 @@ from workloads.cancel import Cancel
 from workloads.decisions import Decisions
 from workloads.effects import Effects
 from workloads.executions import Executions
+from workloads.handlers import Handlers
 from workloads.history import History
 from workloads.isolation import Isolation
 from workloads.membership import Membership
@@ -62,7 +63,8 @@ from workloads.verdicts import exit_status, word
 
 workers_max: Final = 100  # all hosts are in one /24
 _KINDS: Final[tuple[type[Workload], ...]] = (
-    Register, Executions, Effects, Payments, Trips, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
+    Register, Handlers, Executions, Effects, Payments, Trips, Signals, Timers, Schedules, Cancel, Queue, History,
+    Membership,
 )  # fmt: skip
 WORKLOADS: Final = {kind.name: kind for kind in _KINDS}
 REGION_WORKLOADS: Final[dict[str, type[Workload]]] = {

@@ -139,6 +139,7 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
     access = {"name": "probe", "role": "author", "tenant": "probe"}
     run.addresses = [node.api for node in nodes.all]
     run.token = nodes.all[0].ask("POST", "/v1/access/tokens", access)["text"]
+    run.package = nodes.all[0].ask("GET", "/v1/packages/project-lab")
     try:
         async with asyncio.TaskGroup() as tasks:
             for workload in workloads:

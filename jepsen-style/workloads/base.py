@@ -38,6 +38,7 @@ class Run:
     gone: Sequence[Node] = ()  # permanently lost; removed from `nodes` after the faults
     addresses: Sequence[str] = ()  # all node URLs, for the Python client; `token` is for the tenant "probe"
     token: str = ""
+    package: Mapping[str, Any] = field(default_factory=dict)  # the deployed code of steps/
     stalls: Sequence[tuple[str, float]] = ()  # see `Field.stalls`
     down_until: float = 0.0  # when the last total outage ended; infinite during one
 

@@ -19,6 +19,7 @@ from workloads.verdicts import Undecided
 
 OPERATIONS_PER_KEY = 150  # keeps histories short, because the search grows with the unknown outcomes
 KEYS_AT_ONCE = 4
+_FIELDS = ("process", "type", "f", "key", "value", "error")
 
 
 class Register:
@@ -93,7 +94,7 @@ class Register:
         """Check each key for linearizability."""
         lines = []
         for event in events:
-            fields = {name: event[name] for name in ("process", "type", "f", "key", "value") if name in event}
+            fields = {name: event[name] for name in _FIELDS if name in event}
             lines.append(json.dumps({"order": len(lines), **fields}))
         outcome = check(parse_history(lines), model_named("cas-register", initial=None), time_limit_s=60.0)
         if outcome.verdict is Verdict.LINEARIZABLE:

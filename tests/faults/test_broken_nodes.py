@@ -20,6 +20,7 @@ BROKEN = {  # bug -> (options of a run that exposes it, the checker that must re
     "lost-events": ("--nodes 1 --faults none --time 5 --workloads history", "history"),
     "impatient-stop": ("--nodes 1 --faults none --time 12 --workloads isolation", "isolation"),
     "stale-reads": ("--nodes 3 --faults none --time 10 --workloads register", "register"),
+    "stale-queries": ("--nodes 1 --faults none --time 8 --workloads handlers", "handlers"),
     "wall-clock-lease": (
         "--nodes 3 --faults partition-leader --time 25 --workloads register",
         "register",
