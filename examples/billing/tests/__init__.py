@@ -1,0 +1,1 @@
+"""Run these tests with `pytest`. They need no node."""
