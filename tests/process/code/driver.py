@@ -8,7 +8,18 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from tests.process.code.scenarios import Cancel, Scenario, Signal
+from tests.process.code.scenarios import (
+    END,
+    START,
+    Action,
+    Cancel,
+    Query,
+    Release,
+    Scenario,
+    Signal,
+    Update,
+    Upgrade,
+)
 from tests.process.code.service import Account, Service
 from tests.waiting import DEADLINE_S, until
 
@@ -22,6 +33,18 @@ class Engine(Protocol):
 
     async def cancel(self, name: str) -> None: ...
 
+    async def query(self, name: str, query: str) -> Any: ...
+
+    async def send_update(
+        self, name: str, update: str, payload: Any, key: str, start_url: str | None
+    ) -> None:
+        """Return once the update is stored or rejected. With `start_url`, start the execution if there is none."""
+
+    async def reply(self, name: str, update: str, key: str) -> Any:
+        """Wait for the result of an update, or for `{"error": message}`."""
+
+    async def upgrade(self, name: str) -> None: ...
+
     async def result(self, name: str) -> tuple[str, Any]:
         """Wait for the end, and return the status with the return value or the error message."""
 
@@ -31,38 +54,63 @@ class Outcome:
     status: str
     result: Any
     effects: Sequence[str | set[str]]
+    replies: Sequence[Any]
 
 
 def expected_outcome(scenario: Scenario, engine: str = "thaiyyal") -> Outcome:
-    return Outcome(scenario.status, scenario.result, scenario.differences.get(engine, scenario).effects)
+    effects = scenario.differences.get(engine, scenario).effects
+    return Outcome(scenario.status, scenario.result, effects, list(scenario.replies))
 
 
 async def run_programs(
     engine: Engine,
     service: Service,
     *,
-    before_action: Callable[[str, Signal | Cancel], Awaitable[Any]] | None = None,
+    before_action: Callable[[str, Action], Awaitable[Any]] | None = None,
     timeout_s: float = DEADLINE_S,
 ) -> dict[str, Outcome]:
     """Return the outcome of each program of the service. A program that does not end has the status `stuck`."""
 
+    replies: dict[str, list[Any]] = {name: [] for name in service.accounts}
+
     async def run(name: str, account: Account) -> tuple[str, Any]:
-        await engine.start(name, account.url)
-        for action in account.scenario.actions:
-            await until(
-                lambda what=action.after: any(call.what == what for call in account.calls.values()),
-                every_s=0.05,
-                timeout_s=2 * timeout_s,
-            )
+        actions, pending = account.scenario.actions, []
+        if not any(isinstance(action, Update) and action.starts for action in actions):
+            await engine.start(name, account.url)
+        for number, action in enumerate(actions):
+            if action.after == END:
+                await engine.result(name)
+                account.has_ended = True
+            elif action.after != START:
+                await until(
+                    lambda what=action.after: any(call.what == what for call in account.calls.values()),
+                    every_s=0.05,
+                    timeout_s=2 * timeout_s,
+                )
             if before_action:
                 await before_action(name, action)
-            if isinstance(action, Signal):
-                for payload in action.payloads:
-                    await engine.signal(name, action.name, payload)
-            else:
-                await engine.cancel(name)
+            match action:
+                case Signal():
+                    for payload in action.payloads:
+                        await engine.signal(name, action.name, payload)
+                case Cancel():
+                    await engine.cancel(name)
+                case Query():
+                    replies[name].append(await engine.query(name, action.name))
+                case Update():
+                    key, url = f"{name}-{number}", account.url if action.starts else None
+                    await engine.send_update(name, action.name, action.payload, key, url)
+                    if action.is_awaited:
+                        replies[name].append(await engine.reply(name, action.name, key))
+                    else:
+                        pending.append((action.name, key))
+                case Upgrade():
+                    await engine.upgrade(name)
+                case Release():
+                    service.release(account)
         ended = await engine.result(name)
         account.has_ended = True
+        replies[name] += [await engine.reply(name, *each) for each in pending]
         return ended
 
     async def run_in_time(name: str, account: Account) -> tuple[str, Any]:
@@ -73,15 +121,23 @@ async def run_programs(
 
     async with asyncio.TaskGroup() as group:
         tasks = {name: group.create_task(run_in_time(name, each)) for name, each in service.accounts.items()}
-    return {name: _outcome(service.accounts[name], *task.result()) for name, task in tasks.items()}
+    return {
+        name: _outcome(service.accounts[name], replies[name], *task.result()) for name, task in tasks.items()
+    }
 
 
-def _outcome(account: Account, status: str, result: Any) -> Outcome:
-    if status == "failed" and (refused := re.search("The service refused <(.*?)>", result)):
-        result = refused[1]
+def _refused_request(message: str) -> str:
+    """Return the request that an error names, because each engine words the rest differently."""
+    return refused[1] if (refused := re.search("The service refused <(.*?)>", message)) else message
+
+
+def _outcome(account: Account, replies: list[Any], status: str, result: Any) -> Outcome:
+    result = _refused_request(result) if status == "failed" else result
+    replies = [{"error": _refused_request(each["error"])} if type(each) is dict else each for each in replies]
     effects: list[Any] = list(account.effects)
     for position, expected in enumerate(account.scenario.effects):
         end = position + len(expected)
         if isinstance(expected, set) and sorted(effects[position:end]) == sorted(expected):
             effects[position:end] = [expected]
-    return Outcome(status, result, effects + [f"{what}, after the end" for what in account.late_effects])
+    effects += [f"{what}, after the end" for what in account.late_effects]
+    return Outcome(status, result, effects, replies)

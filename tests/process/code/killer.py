@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from datetime import datetime
 from typing import Final
 
-from tests.process.code.scenarios import Cancel, Signal
+from tests.process.code.scenarios import Action, Cancel
 from tests.process.code.service import Call, Service
 from tests.process.code.thaiyyal_engine import Thaiyyal
 from tests.waiting import until
@@ -57,7 +57,7 @@ class Killer:
             for hold in holds:
                 hold.set()
 
-    async def before_action(self, program: str, action: Signal | Cancel) -> None:
+    async def before_action(self, program: str, action: Action) -> None:
         """Wait until the calls that the action will end have met a kill."""
         calls = self._service.accounts[program].calls.values()
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
+import itertools
 import json
 import shutil
 from collections.abc import AsyncIterator
@@ -22,30 +24,23 @@ class Peer:
 
     def __init__(self, process: asyncio.subprocess.Process, log: Path) -> None:
         self._process, self._log = process, log
-        self._results: dict[str, tuple[str, Any]] = {}
+        self._numbers = itertools.count()
+        self._responses: dict[int, Any] = {}
         self._reading = asyncio.Lock()
 
-    async def start(self, name: str, url: str) -> None:
-        self._send("start", name, url)
+    def __getattr__(self, method: str) -> Any:
+        return functools.partial(self._request, method)
 
-    async def signal(self, name: str, signal: str, payload: Any) -> None:
-        self._send("signal", name, signal, payload)
-
-    async def cancel(self, name: str) -> None:
-        self._send("cancel", name)
-
-    async def result(self, name: str) -> tuple[str, Any]:
-        while name not in self._results:
+    async def _request(self, *request: Any) -> Any:
+        number = next(self._numbers)
+        self._process.stdin.write(json.dumps([number, *request]).encode() + b"\n")
+        while number not in self._responses:
             async with self._reading:
-                if name not in self._results:
+                if number not in self._responses:
                     line = await self._process.stdout.readline()
                     assert line, self._log.read_text()
-                    ended, status, value = json.loads(line)
-                    self._results[ended] = status, value
-        return self._results[name]
-
-    def _send(self, *command: Any) -> None:
-        self._process.stdin.write(json.dumps(command).encode() + b"\n")
+                    self._responses.update([json.loads(line)])
+        return self._responses.pop(number)
 
 
 @contextlib.asynccontextmanager

@@ -10,7 +10,11 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 NEVER: Final = "a write that no program sends"
+RELEASE: Final = "the test's `Release` action"
 ALWAYS: Final = 1000
+START: Final = "the start of the test"
+END: Final = "the end of the execution"
+"""Instead of a request, the `after` of an action can be `START` or `END`."""
 
 
 @dataclass(frozen=True)
@@ -27,6 +31,50 @@ class Cancel:
     """The test cancels the execution, after the service has received the request `after`."""
 
     after: str
+
+
+@dataclass(frozen=True)
+class Query:
+    """The test sends a query."""
+
+    after: str
+    name: str
+
+
+@dataclass(frozen=True)
+class Update:
+    """The test sends an update, which `starts` the execution if there is none."""
+
+    after: str
+    name: str
+    payload: Any = None
+    starts: bool = False
+    is_awaited: bool = True
+    """If false, the test continues once the update is stored, and fetches the reply after the execution's end."""
+
+
+@dataclass(frozen=True)
+class Upgrade:
+    """The test moves the running execution to the second version of its program."""
+
+    after: str
+
+
+@dataclass(frozen=True)
+class Release:
+    """The service sends the responses that are delayed until `RELEASE`."""
+
+    after: str
+
+
+@dataclass(frozen=True)
+class Wait:
+    """The test only waits for the request `after`."""
+
+    after: str
+
+
+type Action = Signal | Cancel | Query | Update | Upgrade | Release | Wait
 
 
 @dataclass(frozen=True)
@@ -52,7 +100,9 @@ class Scenario:
     """How often the service refuses each request."""
     attempts: Mapping[str, int] = field(default_factory=dict)
     """How often a request arrives if nothing is killed. By default, no request arrives twice with one key."""
-    actions: Sequence[Signal | Cancel] = ()
+    actions: Sequence[Action] = ()
+    replies: Sequence[Any] = ()
+    """The results of the queries and updates. An error is `{"error": …}`, with its message or the refused request."""
     in_doubt_after_kill: str = ""
     """A write whose first request is lost, and whose repeat is refused, in an execution that has compensations.
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from aiohttp import web
 
-from tests.process.code.scenarios import Scenario
+from tests.process.code.scenarios import RELEASE, Scenario
 
 
 @dataclass
@@ -41,7 +41,13 @@ class Account:
     calls: dict[str, Call] = field(default_factory=dict)
     effects: list[str] = field(default_factory=list)
     has_ended: bool = False
+    is_released: bool = False
     late_effects: list[str] = field(default_factory=list)
+
+    def is_delayed(self, what: str) -> bool:
+        if (until := self.scenario.delayed_until.get(what)) == RELEASE:
+            return not self.is_released
+        return until is not None and until not in self.effects
 
 
 class Service:
@@ -64,6 +70,11 @@ class Service:
             if call.what in account.scenario.delayed_until
         }
         return delayed - {call.pid for call in self.held_calls()}
+
+    def release(self, account: Account) -> None:
+        account.is_released = True
+        self._changed.set()
+        self._changed.clear()
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
         account, what = self.accounts[request.path.strip("/")], request.query["what"]
@@ -90,7 +101,7 @@ class Service:
                 await call.hold.wait()  # The server cancels this handler when the connection closes.
             finally:
                 call.hold = None
-        while what in scenario.delayed_until and scenario.delayed_until[what] not in account.effects:
+        while account.is_delayed(what):
             await self._changed.wait()
         if is_refused:
             call.refusals += 1

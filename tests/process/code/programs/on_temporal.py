@@ -10,9 +10,22 @@ from datetime import timedelta
 from typing import Any
 
 from temporalio import activity, workflow
-from temporalio.client import Client, WorkflowFailureError
-from temporalio.common import RetryPolicy
-from temporalio.exceptions import ActivityError, CancelledError, ChildWorkflowError, is_cancelled_exception
+from temporalio.client import (
+    Client,
+    WithStartWorkflowOperation,
+    WorkflowFailureError,
+    WorkflowUpdateFailedError,
+    WorkflowUpdateHandle,
+    WorkflowUpdateStage,
+)
+from temporalio.common import RetryPolicy, WorkflowIDConflictPolicy
+from temporalio.exceptions import (
+    ActivityError,
+    ApplicationError,
+    CancelledError,
+    ChildWorkflowError,
+    is_cancelled_exception,
+)
 from temporalio.worker import Worker
 
 with workflow.unsafe.imports_passed_through():
@@ -20,6 +33,7 @@ with workflow.unsafe.imports_passed_through():
     from service_client import send
 
 QUEUE = "programs"
+ABANDON = workflow.ParentClosePolicy.ABANDON
 
 
 @activity.defn
@@ -32,6 +46,7 @@ def _start(method: str, url: str, what: str, attempts: int) -> workflow.Activity
     return workflow.start_activity(
         call_service,
         args=[method, url, what],
+        task_queue=QUEUE,
         start_to_close_timeout=timedelta(minutes=5),
         retry_policy=RetryPolicy(maximum_attempts=attempts, initial_interval=timedelta(seconds=0.1)),
     )
@@ -402,17 +417,315 @@ class CancelParent:
         await write(url, "ship")
 
 
+# Queries and updates
+
+
+@workflow.defn(name="query")
+class Query:
+    def __init__(self) -> None:
+        self.current_stage = "checking stock"
+
+    @workflow.query
+    def stage(self) -> str:
+        return self.current_stage
+
+    @workflow.run
+    async def run(self, url: str) -> str:
+        await read(url, "stock")
+        receipt = await write(url, "ship")
+        self.current_stage = "shipped"
+        return receipt
+
+
+class Cart:
+    def __init__(self) -> None:
+        self.url, self.is_checked_out = "", False
+        self.items: list[str] = []
+
+    @workflow.query
+    def contents(self) -> list[str]:
+        return self.items
+
+    @workflow.update
+    async def add(self, item: str) -> int:
+        await write(self.url, f"add {item}")
+        self.items.append(item)
+        return len(self.items)
+
+    @add.validator
+    def check_item(self, item: str) -> None:
+        if item in self.items:
+            raise ApplicationError(f"{item} is in the cart")
+
+    @workflow.signal
+    def checkout(self, _: None) -> None:
+        self.is_checked_out = True
+
+    async def shop(self, url: str) -> list[str]:
+        self.url = url
+        await write(url, "open cart")
+        await workflow.wait_condition(lambda: self.is_checked_out)
+        return self.items
+
+
+@workflow.defn(name="update_rejection")
+class UpdateRejection(Cart):
+    @workflow.run
+    async def run(self, url: str) -> list[str]:
+        return await self.shop(url)
+
+
+@workflow.defn(name="update_failure")
+class UpdateFailure(Cart):
+    @workflow.run
+    async def run(self, url: str) -> list[str]:
+        return await self.shop(url)
+
+
+class Savings:
+    @workflow.init
+    def __init__(self, url: str) -> None:
+        self.url, self.total, self.lock = url, 0, asyncio.Lock()
+
+    @workflow.update
+    async def deposit(self, amount: int) -> int:
+        async with self.lock:
+            new_total = self.total + amount
+            await write(self.url, f"book {amount}")
+            self.total = new_total
+            return self.total
+
+
+@workflow.defn(name="update_with_start")
+class UpdateWithStart(Savings):
+    @workflow.run
+    async def run(self, url: str) -> int:
+        await workflow.wait_condition(lambda: self.total >= 12)
+        return self.total
+
+
+@workflow.defn(name="updates_in_turn")
+class UpdatesInTurn(Savings):
+    @workflow.run
+    async def run(self, url: str) -> int:
+        await write(url, "open account")
+        await workflow.wait_condition(lambda: self.total >= 12)
+        return self.total
+
+
+# Signal handlers, and the end of the function
+
+
+@workflow.defn(name="wait_condition")
+class WaitCondition:
+    def __init__(self) -> None:
+        self.approvers: set[str] = set()
+
+    @workflow.signal
+    def approve(self, name: str) -> None:
+        self.approvers.add(name)
+
+    @workflow.run
+    async def run(self, url: str) -> list[str]:
+        try:
+            await workflow.wait_condition(lambda: len(self.approvers) == 2, timeout=3)
+        except TimeoutError:
+            await write(url, "remind")
+            await workflow.wait_condition(lambda: len(self.approvers) == 2)
+        await write(url, "publish")
+        return sorted(self.approvers)
+
+
+@workflow.defn(name="handler_before_end")
+class HandlerBeforeEnd:
+    @workflow.init
+    def __init__(self, url: str) -> None:
+        self.url, self.is_closed = url, False
+
+    @workflow.update
+    async def close(self, _: None) -> str:
+        self.is_closed = True
+        receipt = await write(self.url, "refund")
+        return await write(self.url, f"confirm {receipt}")
+
+    @workflow.run
+    async def run(self, url: str) -> str:
+        await write(url, "subscribe")
+        await workflow.wait_condition(lambda: self.is_closed and workflow.all_handlers_finished())
+        return "closed"
+
+
+@workflow.defn(name="restart_with_messages")
+class RestartWithMessages:
+    @workflow.init
+    def __init__(self, url: str, earlier: list[str] | None = None) -> None:
+        self.url, self.items, self.is_touched, self.lock = url, list(earlier or ()), False, asyncio.Lock()
+
+    @workflow.update
+    async def add(self, item: str) -> int:
+        async with self.lock:
+            self.is_touched = True
+            await write(self.url, f"add {item}")
+            self.items.append(item)
+            return len(self.items)
+
+    @workflow.signal
+    async def push(self, item: str) -> None:
+        await self.add(item)
+
+    @workflow.run
+    async def run(self, url: str, earlier: list[str] | None = None) -> list[str]:
+        if not earlier:
+            await write(url, "open list")
+            await workflow.wait_condition(lambda: self.is_touched and workflow.all_handlers_finished())
+            workflow.continue_as_new(args=[url, self.items])
+        await workflow.wait_condition(lambda: len(self.items) == 3)
+        return self.items
+
+
+# Patches. Each version has its own worker.
+
+
+@workflow.defn(name="patched")
+class Patched(Inbox):
+    @workflow.run
+    async def run(self, url: str) -> None:
+        await write(url, "charge")
+        await self.inbox.get()
+        await write(url, "ship")
+
+
+@workflow.defn(name="patched")
+class PatchedV2(Inbox):
+    @workflow.run
+    async def run(self, url: str) -> None:
+        if workflow.patched("fraud-check"):
+            await write(url, "check")
+        await write(url, "charge")
+        await self.inbox.get()
+        await write(url, "ship")
+        if workflow.patched("receipt"):
+            await write(url, "mail receipt")
+
+
+@workflow.defn(name="patched_loop")
+class PatchedLoop(Inbox):
+    @workflow.run
+    async def run(self, url: str) -> None:
+        for month in (1, 2):
+            await write(url, f"charge {month}")
+            await self.inbox.get()
+
+
+@workflow.defn(name="patched_loop")
+class PatchedLoopV2(Inbox):
+    @workflow.run
+    async def run(self, url: str) -> None:
+        for month in (1, 2):
+            if workflow.patched("fraud-check"):
+                await write(url, f"check {month}")
+            await write(url, f"charge {month}")
+            await self.inbox.get()
+
+
+VERSIONS = {"patched": (Patched, PatchedV2), "patched_loop": (PatchedLoop, PatchedLoopV2)}
+
+
+# Other executions
+
+
+@workflow.defn(name="watcher")
+class Watcher(Inbox):
+    @workflow.run
+    async def run(self, url: str) -> None:
+        await write(url, f"watch {await self.inbox.get()}")
+        try:
+            await read(url, "changes")
+        finally:
+            await write(url, "unwatch")
+
+
+@workflow.defn(name="other_execution")
+class OtherExecution(Inbox):
+    @workflow.run
+    async def run(self, url: str) -> str:
+        child = await workflow.start_child_workflow(Watcher.run, url, parent_close_policy=ABANDON)
+        other = workflow.get_external_workflow_handle(child.id)
+        await other.signal("item", "prices")
+        await self.inbox.get()
+        await other.cancel()
+        await read(url, "is unwatched")
+        return await write(url, "report")
+
+
+@workflow.defn(name="delivery")
+class Delivery:
+    @workflow.run
+    async def run(self, url: str) -> None:
+        await read(url, "courier")
+        await write(url, "deliver")
+
+
+@workflow.defn(name="abandoned_child")
+class AbandonedChild:
+    @workflow.run
+    async def run(self, url: str) -> str:
+        await write(url, "order")
+        await workflow.start_child_workflow(Delivery.run, url, parent_close_policy=ABANDON)
+        return "ordered"
+
+
 class Engine:
-    """Runs each program under its name as the workflow ID."""
+    """Runs each program under its name as the workflow ID. A program with versions has its own task queue."""
 
     def __init__(self, client: Client) -> None:
         self.client = client
+        self.updates: dict[str, WorkflowUpdateHandle[Any]] = {}
+        self.workers: dict[str, Worker] = {}
 
     async def start(self, name: str, url: str) -> None:
-        await self.client.start_workflow(name, url, id=name, task_queue=QUEUE)
+        if name in VERSIONS:
+            await self._start_worker(name, VERSIONS[name][0])
+        await self.client.start_workflow(name, url, id=name, task_queue=name if name in VERSIONS else QUEUE)
+
+    async def upgrade(self, name: str) -> None:
+        await self.workers[name].shutdown()
+        await self._start_worker(name, VERSIONS[name][1])
+
+    async def _start_worker(self, name: str, version: type) -> None:
+        self.workers[name] = Worker(self.client, task_queue=name, workflows=[version], max_cached_workflows=0)
+        await self.workers[name].__aenter__()
 
     async def signal(self, name: str, signal: str, payload: Any) -> None:
         await self.client.get_workflow_handle(name).signal(signal, payload)
+
+    async def query(self, name: str, query: str) -> Any:
+        return await self.client.get_workflow_handle(name).query(query)
+
+    async def send_update(
+        self, name: str, update: str, payload: Any, key: str, start_url: str | None
+    ) -> None:
+        options = {"id": key, "wait_for_stage": WorkflowUpdateStage.ACCEPTED}
+        if start_url is None:
+            sending = self.client.get_workflow_handle(name).start_update(update, payload, **options)
+        else:
+            start = WithStartWorkflowOperation(
+                name,
+                start_url,
+                id=name,
+                task_queue=QUEUE,
+                id_conflict_policy=WorkflowIDConflictPolicy.USE_EXISTING,
+            )
+            sending = self.client.start_update_with_start_workflow(
+                update, payload, start_workflow_operation=start, **options
+            )
+        self.updates[key] = await sending
+
+    async def reply(self, name: str, update: str, key: str) -> Any:
+        try:
+            return await self.updates[key].result()
+        except WorkflowUpdateFailedError as error:
+            return {"error": _root_cause(error)}
 
     async def cancel(self, name: str) -> None:
         await self.client.get_workflow_handle(name).cancel()
@@ -421,19 +734,27 @@ class Engine:
         try:
             return "completed", await self.client.get_workflow_handle(name).result()
         except WorkflowFailureError as error:
-            if isinstance(cause := error.cause, CancelledError):
+            if isinstance(error.cause, CancelledError):
                 return "cancelled", None
-            while cause.__cause__:
-                cause = cause.__cause__
-            return "failed", str(cause)
+            return "failed", _root_cause(error)
+
+
+def _root_cause(error: BaseException) -> str:
+    while error.__cause__:
+        error = error.__cause__
+    return str(error)
 
 
 async def main(server: str) -> None:
     client = await Client.connect(server)
+    versioned = {each for versions in VERSIONS.values() for each in versions}
     workflows = [
         each
         for each in globals().values()
-        if isinstance(each, type) and "run" in vars(each) and each.__module__ == __name__
+        if isinstance(each, type)
+        and "run" in vars(each)
+        and each.__module__ == __name__
+        and each not in versioned
     ]
     async with Worker(client, task_queue=QUEUE, workflows=workflows, activities=[call_service]):
         await serve(Engine(client))

@@ -1,12 +1,13 @@
-"""The programs as Thaiyyal workflow functions. `../scenarios.py` has the expected results and effects."""
+"""The programs as Thaiyyal workflow functions. The scenarios in the parent folder have the expected outcomes."""
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
 from typing import Any
 
 from service_client import Refused, send
 
-from thaiyyal import CallFailed, StepContext, StepFailed, WorkflowContext, step_type, workflow
+from thaiyyal import CallFailed, Rejected, StepContext, StepFailed, WorkflowContext, step_type, workflow
 
 
 async def _send(method: str, url: str, what: str, ctx: StepContext) -> Any:
@@ -294,3 +295,193 @@ async def cancel_cleanup(ctx: WorkflowContext, url: str) -> None:
 async def cancel_parent(ctx: WorkflowContext, url: str) -> None:
     await ctx.child(parcel, url=url, name="a")
     await ctx.call(write, url=url, what="ship")
+
+
+# Queries and updates
+
+
+@workflow("query")
+async def query(ctx: WorkflowContext, url: str) -> str:
+    stage = "checking stock"
+
+    @ctx.query("stage")
+    def current_stage() -> str:
+        return stage
+
+    await ctx.call(read, url=url, what="stock")
+    receipt = await ctx.call(write, url=url, what="ship")
+    stage = "shipped"
+    return receipt
+
+
+async def _cart(ctx: WorkflowContext, url: str) -> list[str]:
+    items: list[str] = []
+
+    @ctx.query
+    def contents() -> list[str]:
+        return items
+
+    @ctx.update
+    async def add(item: str) -> int:
+        if item in items:
+            raise Rejected(f"{item} is in the cart")
+        await ctx.call(write, url=url, what=f"add {item}")
+        items.append(item)
+        return len(items)
+
+    await ctx.call(write, url=url, what="open cart")
+    await ctx.signal("checkout")
+    return items
+
+
+@workflow("update_rejection")
+async def update_rejection(ctx: WorkflowContext, url: str) -> list[str]:
+    return await _cart(ctx, url)
+
+
+@workflow("update_failure")
+async def update_failure(ctx: WorkflowContext, url: str) -> list[str]:
+    return await _cart(ctx, url)
+
+
+async def _savings(ctx: WorkflowContext, url: str, *, announces: bool) -> int:
+    total = 0
+
+    @ctx.update
+    async def deposit(amount: int) -> int:
+        nonlocal total
+        new_total = total + amount
+        await ctx.call(write, url=url, what=f"book {amount}")
+        total = new_total
+        return total
+
+    if announces:
+        await ctx.call(write, url=url, what="open account")
+    await ctx.wait_until(lambda: total >= 12)
+    return total
+
+
+@workflow("update_with_start")
+async def update_with_start(ctx: WorkflowContext, url: str) -> int:
+    return await _savings(ctx, url, announces=False)
+
+
+@workflow("updates_in_turn")
+async def updates_in_turn(ctx: WorkflowContext, url: str) -> int:
+    return await _savings(ctx, url, announces=True)
+
+
+# Signal handlers, and the end of the function
+
+
+@workflow("wait_condition")
+async def wait_condition(ctx: WorkflowContext, url: str) -> list[str]:
+    approvers: set[str] = set()
+
+    @ctx.on_signal
+    def approve(name: str) -> None:
+        approvers.add(name)
+
+    try:
+        await ctx.wait_until(lambda: len(approvers) == 2, timeout=3)
+    except TimeoutError:
+        await ctx.call(write, url=url, what="remind")
+        await ctx.wait_until(lambda: len(approvers) == 2)
+    await ctx.call(write, url=url, what="publish")
+    return sorted(approvers)
+
+
+@workflow("handler_before_end")
+async def handler_before_end(ctx: WorkflowContext, url: str) -> str:
+    is_closed = False
+
+    @ctx.update
+    async def close() -> str:
+        nonlocal is_closed
+        is_closed = True
+        receipt = await ctx.call(write, url=url, what="refund")
+        return await ctx.call(write, url=url, what=f"confirm {receipt}")
+
+    await ctx.call(write, url=url, what="subscribe")
+    await ctx.wait_until(lambda: is_closed)
+    return "closed"
+
+
+@workflow("restart_with_messages")
+async def restart_with_messages(ctx: WorkflowContext, url: str, earlier: Sequence[str] = ()) -> list[str]:
+    items, is_touched = list(earlier), False
+
+    @ctx.update
+    async def add(item: str) -> int:
+        nonlocal is_touched
+        is_touched = True
+        await ctx.call(write, url=url, what=f"add {item}")
+        items.append(item)
+        return len(items)
+
+    @ctx.on_signal
+    async def push(item: str) -> None:
+        await add(item)
+
+    if not earlier:
+        await ctx.call(write, url=url, what="open list")
+        await ctx.wait_until(lambda: is_touched)
+        ctx.restart(earlier=items)
+    await ctx.wait_until(lambda: len(items) == 3)
+    return items
+
+
+# Patches. `on_thaiyyal_patched.py` has the second version.
+
+
+async def _post(ctx: WorkflowContext, url: str, what: str) -> None:
+    await ctx.call("http", method="POST", url=f"{url}?what={what}")
+
+
+@workflow("patched")
+async def patched(ctx: WorkflowContext, url: str) -> None:
+    await _post(ctx, url, "charge")
+    await ctx.signal("paid")
+    await _post(ctx, url, "ship")
+
+
+@workflow("patched_loop")
+async def patched_loop(ctx: WorkflowContext, url: str) -> None:
+    for month in (1, 2):
+        await _post(ctx, url, f"charge+{month}")
+        await ctx.signal("paid")
+
+
+# Other executions
+
+
+@workflow("watcher")
+async def watcher(ctx: WorkflowContext, url: str) -> None:
+    await ctx.call(write, url=url, what=f"watch {await ctx.signal('item')}")
+    try:
+        await ctx.call(read, url=url, what="changes")
+    finally:
+        await ctx.call(write, url=url, what="unwatch")
+
+
+@workflow("other_execution")
+async def other_execution(ctx: WorkflowContext, url: str) -> str:
+    other = ctx.execution(await ctx.start(watcher, url=url))
+    await other.signal("item", "prices")
+    await ctx.signal("stop")
+    await other.cancel()
+    await ctx.call(read, url=url, what="is unwatched")
+    return await ctx.call(write, url=url, what="report")
+
+
+@workflow("delivery")
+async def delivery(ctx: WorkflowContext, url: str) -> None:
+    await ctx.call(read, url=url, what="courier")
+    await ctx.call(write, url=url, what="deliver")
+
+
+@workflow("abandoned_child")
+async def abandoned_child(ctx: WorkflowContext, url: str) -> str:
+    await ctx.call(write, url=url, what="order")
+    await ctx.start(delivery, url=url)
+    return "ordered"

@@ -1,28 +1,28 @@
 """Lets a test control an engine that runs in another Python environment.
 
-Each line of standard input is a JSON array: a method of the engine and its arguments. Each line of standard output is
-the name, status and result of a program that has ended.
+Each line of standard input is a request, as a JSON array: its number, a method of the engine, and the arguments. Each
+line of standard output is the number and the result of a request. Requests run concurrently.
 """
 
 import asyncio
 import json
+import os
 import sys
 from typing import Any
 
 
 async def serve(engine: Any) -> None:
-    """Run commands until standard input is closed."""
+    """Run requests until standard input is closed."""
+    responses = os.fdopen(os.dup(1), "w")
+    os.dup2(2, 1)  # Temporal's SDK logs to standard output.
 
-    async def report(name: str) -> None:
-        print(json.dumps([name, *await engine.result(name)]), flush=True)
+    async def respond(number: int, method: str, *arguments: Any) -> None:
+        print(json.dumps([number, await getattr(engine, method)(*arguments)]), file=responses, flush=True)
 
-    commands = asyncio.StreamReader()
+    requests = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(
-        lambda: asyncio.StreamReaderProtocol(commands), sys.stdin
+        lambda: asyncio.StreamReaderProtocol(requests), sys.stdin
     )
     async with asyncio.TaskGroup() as group:
-        async for line in commands:
-            method, name, *arguments = json.loads(line)
-            await getattr(engine, method)(name, *arguments)
-            if method == "start":
-                group.create_task(report(name))
+        async for line in requests:
+            group.create_task(respond(*json.loads(line)))
