@@ -126,7 +126,9 @@ async def _watch(client: Client, token: str | None) -> None:
 def explain_request(request: PendingRequest, notices: WaitNotices) -> None:
     """Print why a request has not ended."""
     route = f"{request.method} {'/'.join(request.path.split('/')[:3])}"  # The rest can contain personal data.
-    if request.error is not None:
+    if request.error is None and request.path.split("/")[4:5] == ["updates"]:
+        notices.show(route, "waiting for the reply to the update")
+    elif request.error is not None:
         key = (route, getattr(request.error, "code", ""), getattr(request.error, "limit", ""))
         notices.show(key, f"waiting to retry {route}: {_error_text(request.error)}")
     elif request.is_long_poll:

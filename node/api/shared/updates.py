@@ -114,6 +114,7 @@ async def _find(leader: Coordinator, id: str, key: str, digest: str) -> tuple[Ex
     """Return the execution that has an update, or else the one with this ID. Raises RequestInvalid for a reused key."""
     x = named = await leader.executions.find(id)
     first, earlier = first_receiver(leader.state, business_key_of(x), key) if x.business_key else ("", "")
+    first = first or (x.mailbox.earlier.get(key, "") if x.mailbox is not None else "")
     if first and first != x.id and _update_of(x, key) is None:
         x = await leader.executions.find(first)
     for _ in range(restarts_max):

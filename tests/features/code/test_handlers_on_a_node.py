@@ -81,6 +81,17 @@ CART = """
             return address
 
         await ctx.signal("end")
+
+    @workflow
+    async def counter(ctx, count: int = 0):
+        @ctx.update
+        def add() -> int:
+            nonlocal count
+            count += 1
+            return count
+
+        await ctx.signal("restart")
+        ctx.restart(count=count)
 """
 
 
@@ -167,6 +178,15 @@ def test_an_update_runs_once_for_its_key_across_restarts_and_after_the_end(node,
     assert send(node, f"{cart}/updates/add?key=k", "GET") == (200, 3)
     assert send(node, f"{cart}/updates/add", payload="cup", key="k") == (422, "conflict")
     assert send(node, f"{cart}/updates/add", payload="cup") == (409, "conflict")
+
+
+def test_a_successor_without_a_business_key_knows_the_earlier_updates(node):
+    id = node.request("POST", "/v1/executions", {"workflow_id": "counter"})["id"]
+    for _ in range(3):
+        assert send(node, f"{id}/updates/add", key="k") == (200, 1)
+        send(node, f"{id}/signals/restart")
+        id = node.request("GET", f"/v1/executions/{id}?wait_s=30")["restarted_as"]
+    assert send(node, f"{id}/updates/add", key="new") == (200, 2)
 
 
 def test_a_caller_that_stops_waiting_can_fetch_the_reply(node, cart):

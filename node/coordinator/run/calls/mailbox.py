@@ -26,6 +26,8 @@ from node.values.references import full_size
 
 refused_updates_max: Final = 1000
 """The number of rejected updates whose errors an execution retains."""
+earlier_updates_max: Final = 10_000
+"""The number of idempotency keys that a restart without a business key passes on."""
 _ERROR_BYTES_MAX: Final = 256 * 1024  # of all those errors
 _CYCLE_MAX: Final = 1000
 DEADLOCK: Final = "deadlock"
@@ -80,12 +82,15 @@ def _drop_updates(t: Transition, x: Execution, box: m.Mailbox, name: str) -> Non
     box.waiting = [each for each in box.waiting if each.name != name]
 
 
-def passed_on(box: m.Mailbox | None) -> m.Mailbox | None:
+def passed_on(x: Execution) -> m.Mailbox | None:
     """Move the waiting messages to a new mailbox, for the successor of an execution that restarts."""
-    if box is None:
+    if (box := x.mailbox) is None:
         return None
     waiting, box.waiting = box.waiting, []
-    return m.Mailbox(waiting, [], {each.key: box.updates.pop(each.key) for each in waiting if each.key})
+    updates = {each.key: box.updates.pop(each.key) for each in waiting if each.key}
+    # With a business key, the table of idempotency keys leads to the predecessors.
+    earlier = [] if x.business_key else [*box.earlier.items(), *[(key, x.id) for key in box.updates]]
+    return m.Mailbox(waiting, [], updates, earlier=dict(earlier[-earlier_updates_max:]))
 
 
 def would_deadlock(state: State, x: Execution, name: str, key: str, by: str) -> bool:

@@ -39,7 +39,7 @@ def end_before_restart(t: Transition, x: Execution) -> None:
     """Complete `x` without notifying its parent or its trigger. A replay does only this part of a restart."""
     assert x.saga is not None
     x.saga.restarted_as = _successor_id(t, x)
-    passed_on(x.mailbox)
+    passed_on(x)
     x.journal.append(operation_entry(t.now, "execution_restarted", restarted_as=x.saga.restarted_as))
     finish(t, x, "completed")
 
@@ -74,7 +74,7 @@ def _accept_successor(t: Transition, x: Execution, program: Program) -> Executio
     successor.saga.restarted_from, successor.business_key = x.id, x.business_key
     t.state.business_keys.add(successor)
     successor.started_by, successor.by_admin, successor.ancestors = x.started_by, x.by_admin, x.ancestors
-    successor.mailbox = passed_on(x.mailbox)
+    successor.mailbox = passed_on(x)
     successor.has_written = t.state.level >= LEVEL_0_24 and has_written(x, program)
     successor.skips_failure_handler = x.skips_failure_handler
     successor.label, successor.draw, successor.paused = x.label, x.draw, x.paused
