@@ -1,7 +1,8 @@
 """A build hook that generates the client's modules, and records the commit and the console's packages.
 
 `thaiyyal-node self version` and `sbom` read the records. A wheel that is built from an sdist reuses the files of the
-sdist. The hook also adds the manual's pages to the wheel, because `force-include` in pyproject.toml cannot omit images.
+sdist. The hook also adds the manual and the example workflows to the wheel, because `force-include` in pyproject.toml
+cannot omit images, or the keys that `thaiyyal-node dev` leaves in an example project.
 """
 
 from __future__ import annotations
@@ -47,6 +48,10 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is a bui
                 build_data["force_include"][str(page)] = (
                     f"node/features/console/{page.relative_to(self.root).as_posix()}"
                 )
+            for pattern in ("examples/*.*", "examples/inputs/*", "examples/expected/*", "examples/graphql/*"):
+                for file in sorted(Path(self.root).glob(pattern)):
+                    if file.is_file() and not file.name.startswith("."):
+                        build_data["force_include"][str(file)] = f"cli/{file.relative_to(self.root).as_posix()}"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """Delete the temporary files, which are now in the archive."""

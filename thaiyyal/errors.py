@@ -80,7 +80,7 @@ class ApiError(ClientError):
         ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")
 
 
-class HandlerRejected(ApiError, Rejected):
+class HandlerRejected(ApiError, Rejected):  # type: ignore[misc]  # Both bases declare `retry_after_s`.
     """Raised if a handler rejects an update or a query. `code` and `message` are those that the handler has chosen."""
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:

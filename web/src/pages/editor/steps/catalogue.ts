@@ -34,11 +34,11 @@ export interface StepType extends StepTypeDoc {
 /**
  * Return the step types of a language version, with that version's documentation, in display order.
  *
- * The built-in type `code` is left out, because only a deployment creates it.
+ * The built-in types of code workflows are left out, because only a deployment or a function creates them.
  */
 export const typesForLanguage = (all: StepType[], level: number): StepType[] =>
   all
-    .filter(({ levels, name, user }) => levels.includes(level) && (name !== "code" || user))
+    .filter(({ levels, name, user }) => levels.includes(level) && (user || !["code", "execution_request"].includes(name)))
     .map((type) => (level === 1 ? { ...type, ...type.level1 } : type))
     .sort((a, b) => a.rank - b.rank || (a.package ?? "").localeCompare(b.package ?? ""))
 
