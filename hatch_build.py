@@ -51,7 +51,9 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is a bui
             for pattern in ("examples/*.*", "examples/inputs/*", "examples/expected/*", "examples/graphql/*"):
                 for file in sorted(Path(self.root).glob(pattern)):
                     if file.is_file() and not file.name.startswith("."):
-                        build_data["force_include"][str(file)] = f"cli/{file.relative_to(self.root).as_posix()}"
+                        build_data["force_include"][str(file)] = (
+                            f"cli/{file.relative_to(self.root).as_posix()}"
+                        )
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """Delete the temporary files, which are now in the archive."""

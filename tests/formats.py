@@ -190,8 +190,6 @@ FAMILIES: Final[dict[str, Family]] = {
             ASKED["engine.update"],
             UpdateView,
             ASKED["engine.types"],
-            ASKED["engine.update"],
-            UpdateView,
             ASKED["engine.workflow"],
             ASKED["engine.workflows"],
             CommandCall,
