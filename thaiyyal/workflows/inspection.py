@@ -13,6 +13,7 @@ For a migration, the request has `matches_calls`. Step IDs are then not compared
 - `matched`: `[step, location]` for each recorded call that the function has repeated.
 - `differs_at`: `[location, call]` with an error. The call is -1 if the difference concerns none.
 - `unpatched`: the names for which `ctx.patched` has returned False.
+- `replies`: `[checksum, location of the handler]` for the result of each update, or for each field of that result.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ def replay(declared: DeclaredWorkflow, request: Mapping[str, Any], *, shows_task
         matches: dict[str, Any] = (
             {} if run.matched is None else {"matched": run.matched, "differs_at": run.differs_at}
         )
-        matches |= {"unpatched": list(run.unpatched)} if matches else {}
+        matches |= {"unpatched": list(run.unpatched), "replies": run.handlers.checksums} if matches else {}
         return matches | {
             "outcome": run.outcome,
             "error": failure and [failure.code, failure.message],

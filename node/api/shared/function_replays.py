@@ -87,6 +87,7 @@ class FunctionReplay(Struct, frozen=True):
     matched: list[tuple[str, str]] = []  # This and the fields below need `matches_calls`. See inspection.py.
     differs_at: tuple[str, int] | None = None
     unpatched: list[str] = []
+    replies: dict[str, tuple[int, str]] = {}
     bug: str = ""  # the `bug_summary` of a function that has matched its history, and then met a bug
 
 
@@ -97,6 +98,7 @@ class _HostResponse(Struct, frozen=True):
     matched: list[tuple[str, str]] = []
     differs_at: tuple[str, int] | None = None
     unpatched: list[str] = []
+    replies: dict[str, tuple[int, str]] = {}
 
 
 class FunctionReplayer:
@@ -158,6 +160,7 @@ class FunctionReplayer:
                 matched=found.matched,
                 differs_at=found.differs_at,
                 unpatched=found.unpatched,
+                replies=found.replies,
                 bug=bug_summary(*found.error) if found.error and not found.differs_at else "",
             )
         locks = [lock for lock in locks if lock.row not in seeds]

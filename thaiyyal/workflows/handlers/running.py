@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import itertools
+import json
+import zlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -32,6 +34,7 @@ COMPLETED, FAILED, REJECTED, INTERRUPTED = "completed", "failed", "rejected", "i
 reply_bytes_max: Final = 4 * 1024 * 1024
 """The size of the result of a query or an update."""
 _MESSAGE_CHARS_MAX: Final = 4000
+_COMPARED_FIELDS_MAX: Final = 20
 
 
 def reply_of(site: HandlerSite, result: Any) -> Any:
@@ -60,6 +63,8 @@ class Handlers:
         self.functions: Final[dict[str, Callable[..., Any]]] = {}
         self.running: Final[dict[RunningHandler, None]] = {}
         self.new_replies: list[list[Any]] = []
+        self.checksums: Final[dict[str, list[Any]]] = {}
+        """The `replies` of a replay for a migration (inspection.py)."""
         self.raised: BaseException | None = None
         """The first exception of a handler that ends the function."""
         self._finished: asyncio.Future[None] | None = None
@@ -193,6 +198,11 @@ class Handlers:
     def _reply(self, handler: RunningHandler, status: str, value: Any) -> None:
         if handler.site.kind == UPDATE and self._run.is_live:
             self.new_replies.append([handler.key, status, value])
+        if handler.site.kind == UPDATE and self._run.matched is not None and status == COMPLETED:
+            is_record = isinstance(value, dict) and len(value) <= _COMPARED_FIELDS_MAX
+            for field, part in value.items() if is_record else [("", value)]:
+                checksum = zlib.crc32(json.dumps(part, sort_keys=True, default=str).encode())
+                self.checksums[f"{handler.number} {field}"] = [checksum, self.location_of(handler.site)]
 
     async def finish(self) -> None:
         """Wait until no handler is running."""

@@ -1,6 +1,6 @@
 """The updates and signals for the handlers of a workflow function, and the replies to its updates.
 
-The rules are in node/coordinator/run/calls/messages.py. Field order is the on-disk format. Since feature level 21.
+The rules are in node/coordinator/run/calls/mailbox.py. Field order is the on-disk format. Since feature level 21.
 """
 
 from __future__ import annotations
@@ -44,12 +44,10 @@ class Mailbox(Struct, array_like=True):
     refused: list[str] = []  # The keys of the latest rejected updates, which alone are retained.
     taken: int = 0  # The number of messages in the history.
     reply_bytes: int = 0  # The size of the replies to the updates among them.
-    served: dict[
-        str, str
-    ] = {}  # The senders of the running updates that block a handler here and there, by key.
-    earlier: dict[
-        str, str
-    ] = {}  # Without a business key: the predecessor that has each of the latest updates.
+    served: dict[str, str] = {}
+    """The senders of the running updates that block a handler here and there, by key."""
+    earlier: dict[str, str] = {}
+    """Without a business key: the predecessor that has each of the latest updates."""
 
     @property
     def is_due(self) -> bool:

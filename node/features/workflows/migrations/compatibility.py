@@ -233,7 +233,7 @@ class MigrationFit:
         if dead_letter is not None and not is_function and _starts_writes(program, attempt.segment):
             self.effects[MigrationFinding("letter_stays", id)] = None
         elif dead_letter is not None:
-            self.effects[MigrationFinding("redriven", id)] = None
+            self.effects[MigrationFinding("resumed" if is_function else "redriven", id)] = None
             self.redriven.append((scope, attempt))
 
     # ---- other state of the execution ----------------------------------------------------------------------

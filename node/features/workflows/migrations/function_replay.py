@@ -77,15 +77,20 @@ async def replay_calls(
     history = replace(
         x.calls, calls=[replace(call) for call in x.calls.calls]
     )  # It may grow during the replay.
+    replayer, x = leader.singleton(FunctionReplayer), replace(x, calls=history)
+    own = leader.state.definitions[x.plan].payload
     try:
-        replay = await leader.singleton(FunctionReplayer).replay(
-            replace(x, calls=history), definition, matches_calls=True
-        )
+        replay = await replayer.replay(x, definition, matches_calls=True)
+        before = (await replayer.replay(x, own, matches_calls=True)).replies if replay.replies else {}
     except ThaiyyalError as error:
         raise CannotMigrate("replay_failed", "", error.message) from None
     if replay.error is not None and replay.error.code == DATA_ERASED:
         raise CannotMigrate("replay_failed", "", "the function has read data that is no longer available")
-    return match_calls(history, replay, old, new)
+    replayed = match_calls(history, replay, old, new)
+    for key, (checksum, location) in replay.replies.items():
+        if key in before and before[key][0] != checksum:
+            raise CannotMigrate("reply_differs", "", location)
+    return replayed
 
 
 def match_calls(

@@ -40,12 +40,10 @@ def migrate_inputs(
     )
 
 
-def check_not_renamed(
-    x: Execution, inputs: MigratedInputs, removed: frozenset[str], added: frozenset[str]
-) -> None:
-    """Raise `CannotMigrate` if a successor would lose one input and get the default of a new one, as in a renaming."""
-    lost = removed.intersection([text_of_element(name) for name, _ in _fields(x.context)])
-    if lost and added.intersection([text_of_element(name) for name, _ in inputs.defaults]):
+def check_not_renamed(x: Execution, inputs: MigratedInputs, old: frozenset[str], new: frozenset[str]) -> None:
+    """Raise `CannotMigrate` if an execution would lose one input and get the default of a new one, as in a renaming."""
+    lost = (old - new).intersection([text_of_element(name) for name, _ in _fields(x.context)])
+    if lost and (new - old).intersection([text_of_element(name) for name, _ in inputs.defaults]):
         raise CannotMigrate("input_renamed", "", min(lost))
 
 

@@ -124,6 +124,7 @@ class MigrationPreparer:
             inputs = migrate_inputs(x, pair.versions, pair.old.bind, pair.new.bind)
             if x.calls is None:
                 return PreparedExecution(x, pair.versions, inputs)
+            check_not_renamed(x, inputs, *pair.inputs)  # The replay computes the state from the inputs again.
             number, moved = x.number, replace(x, context=with_defaults(x.context, inputs.defaults))
             replayed = await replay_calls(self._leader, moved, self._new.payload, *pair.targets)
             x = self._leader.state.executions.get(id)
@@ -138,7 +139,7 @@ class MigrationPreparer:
             pass
         check_continues(x, pair.versions)
         inputs, (old, new) = migrate_inputs(x, pair.versions, pair.old.bind, pair.new.bind), pair.inputs
-        check_not_renamed(x, inputs, old - new, new - old)
+        check_not_renamed(x, inputs, old, new)
         checks, moved = self._leader.type_checks, replace(x, plan=self.target)
         try:
             await checks.check_inputs(x.tenant, pair.new, with_defaults(x.context, inputs.defaults), None)

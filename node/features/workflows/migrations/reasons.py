@@ -43,6 +43,8 @@ REFUSALS: Final = {
     "replay_differs": "a replay on the new code differs from the history at {other}; to change the "
     'calls of running executions, put the new ones {line}under `if ctx.patched("my-change"):` and the old ones '
     "under `else:`",
+    "reply_differs": "the handler at {other} would give another reply to an update that has already replied, so "
+    'the state would change too: put the change under `if ctx.patched("my-change"):`',
     "still_fails": "the new code has a bug that this execution would meet at once: {other}",
     "same_version": "it is paused on that version: deploy a fix first",
     "replay_failed": "the leader cannot replay the function: {other}",
@@ -91,6 +93,7 @@ REFUSALS: Final = {
 EFFECTS: Final = {
     "begins_anew": "{step} has changed and restarts",
     "redriven": "the dead letter of {step} is redriven",
+    "resumed": "the paused function resumes",
     "not_compensated": "{step} has already run in a loop or lost a race, so its new undo does not apply to "
     "those writes",
     "letter_stays": "the dead letter of {step} remains, because running it again may repeat writes: check "

@@ -217,3 +217,31 @@ def test_a_dry_run_suggests_a_patch_and_doctor_says_when_it_can_be_removed(proje
     project.deploy(patched('await ctx.call(charge, what="new")'))
     project.cli("workflows", "migrate", "patches", new)
     assert removable() == []
+
+
+def account(balance="points", cost="n", more=""):
+    return f"""
+        @workflow("account")
+        async def account(ctx, {balance}: int = 0):
+            @ctx.update("redeem")
+            def redeem(n: int) -> dict:
+                nonlocal {balance}
+                {balance} -= {cost}
+                return {{"left": {balance}{more}}}
+
+            await ctx.signal("close")
+    """
+
+
+def test_a_migration_does_not_change_the_state_that_a_caller_was_told(project):
+    project.deploy(account())
+    id = project.start("account", points=53)
+    assert project.client.update(id, "redeem", 20) == {"left": 33}
+    for code, reason in [(account(cost="n + 10"), "reply_differs"), (account("credit"), "input_renamed")]:
+        project.deploy(code)
+        [refusal] = project.client.migrations.start("account", executions=[id], dry_run=True).refusals
+        assert refusal.reason == reason
+
+    project.deploy(account(cost='n + 10 * ctx.patched("fee")', more=', "unit": "points"'))
+    assert "1 of 1 moved" in project.cli("workflows", "migrate", "account", id)
+    assert project.client.update(id, "redeem", 1) == {"left": 22, "unit": "points"}
