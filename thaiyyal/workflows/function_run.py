@@ -1,4 +1,4 @@
-"""Runs one workflow function: numbers its calls, passes events to it, and checks a replay against the history.
+"""Runs one workflow function: numbers its calls, and passes events to it.
 
 The function runs until it is idle after each single event, so the way in which events are split into turns never
 matters.
@@ -23,7 +23,6 @@ from thaiyyal.contract.module_context import own_context
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.asyncio_rules import OLD_BUILTINS
 from thaiyyal.workflows.bugs import BugPause
-from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.durable_timers import DurableTimers
@@ -36,6 +35,7 @@ from thaiyyal.workflows.handlers.hold import Hold
 from thaiyyal.workflows.handlers.intake import MessageIntake
 from thaiyyal.workflows.handlers.running import Handlers, RunningHandler
 from thaiyyal.workflows.hidden_calls import imported_names, watcher
+from thaiyyal.workflows.history_check import HistoryCheck
 from thaiyyal.workflows.repeated_writes import RepeatedWrites
 from thaiyyal.workflows.tasks.activity import SIGNAL_TYPE, TaskActivity
 from thaiyyal.workflows.tasks.supervisor import TaskSupervisor
@@ -44,7 +44,6 @@ from thaiyyal.workflows.values.generated import GeneratedValues
 from thaiyyal.workflows.values.stored import stored_result
 
 RESULT, FAILURE, STOPPED, CANCELLATION, MESSAGE = range(5)
-NOT_DETERMINISTIC: Final = "the function is not deterministic, or its code has changed"
 _READS_ONLY: Final = "a query can only read the function's state; use an update to make calls or to restart"
 _DISCARD_ROUNDS_MAX: Final = 5
 _REFUSALS_MAX: Final = 100
@@ -83,14 +82,8 @@ class FunctionRun:
         self.inputs: Final[dict[str, Any]] = dict(request["inputs"])
         self.generated: Final = GeneratedValues(request, lambda: self.received)
         self.seed: Final[str] = request["seed"]
-        self._is_fork = self.seed != self.execution_id  # A fork inherits the seed and the first calls.
         self._random: Random | None = None
-        self._recorded: list[list[Any]] = request["calls"]
-        self._recorded_events: int = request["received"]
-        self._has_recorded_end: bool = request["has_ended"]
-        self.matched: Final[list[list[str]] | None] = [] if request.get("matches_calls") else None
-        """If this is a list, a replay ignores step IDs, and adds the step and the line of each recorded call."""
-        self.differs_at: tuple[str, int] | None = None  # a source line, and the number of a call or -1
+        self.history: Final = HistoryCheck(self, request)
         self.received: int = 0
         self.calls = 0
         self.open: Final[dict[int, _OpenCall]] = {}
@@ -99,12 +92,10 @@ class FunctionRun:
         self.new_repeats: list[list[int]] = []
         self.new_policies: list[list[Any]] = []
         self._writes: Final = RepeatedWrites()
-        self._cancelled: set[int] = set()  # during a replay
         self.outcome = ""
         self.result: Any = None
         self.failure: StepFailed | None = None
         self.failed_at = 0
-        self._mismatch = ""
         self.bugs: Final = BugPause(self)
         self.unpatched: Final[dict[str, None]] = {}
         """The names for which `ctx.patched` has returned False."""
@@ -157,7 +148,7 @@ class FunctionRun:
                 self.main = self.loop.create_task(self._run(make_context(self)), context=self.context)
                 self.run_until_idle()
             for kind, number, at, value in events:
-                if waiting and self.received >= self._recorded_events and not self.intake.take(waiting, at):
+                if waiting and self.received >= self.history.events and not self.intake.take(waiting, at):
                     break
                 value = guards.load(value) if callable(value) else value
                 if kind == MESSAGE:
@@ -269,7 +260,13 @@ class FunctionRun:
             raise self._load_error
         if self._hold.needed is not None:
             raise self._hold.needed
-        if not (self.open or self.outcome or self._mismatch or self.bugs.found or self.handlers.is_listening):
+        if not (
+            self.open
+            or self.outcome
+            or self.history.mismatch
+            or self.bugs.found
+            or self.handlers.is_listening
+        ):
             text = (
                 "the function waits for something that can never happen, because none of its calls is running"
             )
@@ -277,17 +274,17 @@ class FunctionRun:
                 text += f"; after ctx.restart() at {restart.call[2]}, signals go to the next execution"
             if self.timers.endless_at:
                 text += f"; the duration of the timer at {self.timers.endless_at} must be below 95 years"
-            self._abandon(self._waiting_location(), text + self.handlers.stuck_hint(), "deadlock")
+            self._abandon(self.waiting_location(), text + self.handlers.stuck_hint(), "deadlock")
         if self.bugs.found is not None:
             raise self.bugs.found
         if self.outcome and not self._has_cancelled_calls:
             self._has_cancelled_calls = True
             for number in list(self.open):
                 self.cancel(number)
-        if self.received <= self._recorded_events:
-            self._check_replay()
-        if self._mismatch:
-            raise StepFailed(self._mismatch, code="nondeterministic", retryable=False)
+        if self.received <= self.history.events:
+            self.history.check_event()
+        if self.history.mismatch:
+            raise StepFailed(self.history.mismatch, code="nondeterministic", retryable=False)
 
     def _settle(self) -> None:
         """Run the function until no callback is ready, and no condition holds."""
@@ -328,11 +325,13 @@ class FunctionRun:
             return
         call = self.open.pop(number, None)
         if call is None:
-            self.differs(self._waiting_location(), f"it has not made call {number}", number)
+            self.history.differs(self.waiting_location(), f"it has not made call {number}", number)
         elif call.waiter is None:
             return
         elif kind == STOPPED:
-            self.differs(call.location, f"it still waits for call {number}, which it had cancelled", number)
+            self.history.differs(
+                call.location, f"it still waits for call {number}, which it had cancelled", number
+            )
         elif isinstance(call.waiter, asyncio.Future):
             if kind == RESULT:
                 call.waiter.set_result(value)
@@ -402,25 +401,19 @@ class FunctionRun:
         if asyncio._get_running_loop() is not self.loop:
             raise NondeterminismError("ctx works only in the tasks of its own workflow function")
         step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
-        if number >= len(self._recorded):
+        if number >= len(self.history.calls):
             self.new_calls.append([step, arguments, location, self.received])
             if site.computed_values:
                 self.new_policies.append([number, site.computed_values])
-        elif not self._repeats(recorded := self._recorded_call(number), step, arguments):
-            self._recorded[number] = recorded
-            now, before = describe_call(step, arguments), describe_call(*recorded[:2])
-            same = next((at for at, char in enumerate(now) if before[at : at + 1] != char), 0)
-            self.differs(location, f"its call {number} is now {excerpt(now, same)}", number, same)
+        elif not self.history.check_call(self._recorded_call(number), step, arguments, location):
             raise _Abandoned
-        elif self.matched is not None:
-            self.matched.append([step, location])
         self.calls += 1
         self.bugs.has_effects |= site.method == "undo"
         return number
 
     def _recorded_call(self, number: int) -> list[Any]:
         """Return a call of the history. If its arguments cannot be loaded, the turn fails, and not the function."""
-        recorded = self._recorded[number]
+        recorded = self.history.calls[number]
         if not callable(recorded[1]):
             return recorded
         try:
@@ -428,10 +421,6 @@ class FunctionRun:
         except Exception as error:
             self._load_error, self._is_abandoned, self.loop.is_stopped = error, True, True
             raise _Abandoned from None
-
-    def _repeats(self, recorded: list[Any], step: str, arguments: dict[str, Any]) -> bool:
-        is_same_step = recorded[0] == step or self.matched is not None
-        return is_same_step and repeats(recorded[1], arguments, self.execution_id if self._is_fork else "")
 
     async def call(self, site: CallSite, arguments: dict[str, Any], location: str) -> Any:
         """Make a call, and return its plain result. Cancelling the task cancels the call."""
@@ -451,7 +440,7 @@ class FunctionRun:
             self._return_unwanted_signals(name)
         number = self.issue(site, arguments, location)
         first = self._writes.first_call(site, arguments, number)
-        if first != number and number >= len(self._recorded) and self.version > 1:
+        if first != number and number >= len(self.history.calls) and self.version > 1:
             self.new_repeats.append([number, first])
         self.open[number] = _OpenCall(site.id, location, future, is_signal, current_handler.get())
         try:
@@ -463,8 +452,8 @@ class FunctionRun:
     def _return_unwanted_signals(self, name: str) -> None:
         """Give back the held signals that the next call should receive. A replay does what its history shows."""
         for number, task in self.activity.held_signals.unwanted(name):
-            is_new = self.calls >= len(self._recorded)
-            task.has_returned_signal = is_new or self._recorded[number][3]
+            is_new = self.calls >= len(self.history.calls)
+            task.has_returned_signal = is_new or self.history.was_cancelled(number)
             if is_new:
                 self.new_cancellations.append([number, self.received])
 
@@ -482,12 +471,13 @@ class FunctionRun:
         if call is None or call.waiter is None:
             return
         call.waiter = None
-        if number < len(self._recorded) and self._recorded[number][3]:
-            self._cancelled.add(number)
+        if self.history.was_cancelled(number):
+            self.history.cancelled.add(number)
         else:
             self.new_cancellations.append([number, self.received])
 
-    def _waiting_location(self) -> str:
+    def waiting_location(self) -> str:
+        """Return the source line at which the function's own task waits."""
         frames = [] if self.main is None else list(self.activity.frames_of(self.main))
         return self.activity.location_of(frames[-1] if frames else None)
 
@@ -537,7 +527,7 @@ class FunctionRun:
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
         self.new_cut_offs = self.activity.cut_offs() if self.is_live else []
         for number in reversed(self.activity.held_signals.calls()) if error is None or restart else ():
-            if number >= len(self._recorded) or not self._recorded[number][3]:
+            if not self.history.was_cancelled(number):
                 self.new_cancellations.insert(0, [number, self.received])  # Its signal is the oldest.
         if restart is not None and not self._is_cancelled and not self._is_abandoned:
             try:  # If the call succeeds, the execution ends without another turn.
@@ -575,7 +565,7 @@ class FunctionRun:
     def _interrupt(self, frame: FrameType | None, limit: str) -> None:
         location = self.activity.location_of(frame)
         if location == self.sites.location:
-            location = self._waiting_location()
+            location = self.waiting_location()
         text = (
             f"the function ran for more than {limit} without waiting for a call; move slow work into a step"
         )
@@ -599,7 +589,7 @@ class FunctionRun:
     @property
     def is_live(self) -> bool:
         """Whether the function is past the events that earlier turns have passed on."""
-        return self.received > self._recorded_events
+        return self.received > self.history.events
 
     def is_patched(self, name: str) -> bool:
         """Return False while the function replays events that it had received before its code had this patch."""
@@ -610,39 +600,6 @@ class FunctionRun:
             self.unpatched[name] = None
             return False
         return True
-
-    def _check_replay(self) -> None:
-        """Compare the function with its history, after an event that an earlier turn has already passed on."""
-        may_end = self._has_recorded_end or (self._is_fork and self.received == self._recorded_events)
-        if self.outcome and not may_end:
-            text = f"it now fails with {self.failure.message!r}" if self.failure else "it now ends early"
-            self.differs(self.sites.location, text, self.calls if self.calls < len(self._recorded) else None)
-        if self.received < self._recorded_events:
-            return
-        if self.calls < len(self._recorded):
-            self.differs(self._waiting_location(), f"it has not made call {self.calls}", self.calls)
-        for number, recorded in enumerate(self._recorded):
-            if recorded[3] and number in self.open and number not in self._cancelled:
-                self.differs(
-                    self.open[number].location,
-                    f"it still waits for call {number}, which it had cancelled",
-                    number,
-                )
-        self._recorded, self._cancelled = [], set()
-
-    def differs(self, location: str, text: str, number: int | None, position: int = 0) -> None:
-        """Stop a replay that differs from its history."""
-        if self._mismatch:
-            return
-        self.stop()
-        self.differs_at = location, -1 if number is None else number
-        self._mismatch = f"{location}: {NOT_DETERMINISTIC}: {text}"
-        if number is not None and number < len(self._recorded):
-            step, arguments, recorded_at, _ = self._recorded[number]
-            recorded = (
-                f"{step}(…)" if callable(arguments) else excerpt(describe_call(step, arguments), position)
-            )
-            self._mismatch += f", but the history has {recorded} from {recorded_at}"
 
     # ---- logs
 

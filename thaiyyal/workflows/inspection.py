@@ -57,10 +57,10 @@ def replay(declared: DeclaredWorkflow, request: Mapping[str, Any], *, shows_task
     """Replay a function, and discard it."""
     run, failure = start_run(declared, request, lambda stream, text, fields: None, lambda run: None)
     try:
-        matches: dict[str, Any] = (
-            {} if run.matched is None else {"matched": run.matched, "differs_at": run.differs_at}
-        )
-        matches |= {"unpatched": list(run.unpatched), "replies": run.handlers.checksums} if matches else {}
+        matches: dict[str, Any] = {}
+        if run.history.matched is not None:
+            matches = {"matched": run.history.matched, "differs_at": run.history.differs_at}
+            matches |= {"unpatched": list(run.unpatched), "replies": run.handlers.checksums}
         return matches | {
             "outcome": run.outcome,
             "error": failure and [failure.code, failure.message],

@@ -12,8 +12,9 @@ from thaiyyal.workflows.bugs import FunctionBug
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules
-from thaiyyal.workflows.function_run import NOT_DETERMINISTIC, FunctionRun, Log
+from thaiyyal.workflows.function_run import FunctionRun, Log
 from thaiyyal.workflows.handlers.hold import EndedTooEarly
+from thaiyyal.workflows.history_check import NOT_DETERMINISTIC
 
 _VERSIONS_DIFFER: Final = "Versions of Python can compute different results"
 

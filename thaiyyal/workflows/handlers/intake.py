@@ -48,9 +48,9 @@ class MessageIntake:
         site = run.handlers.sites.get(name)
         location = run.sites.location if site is None else run.handlers.location_of(site)
         if not run.handlers.can_start(name):
-            run.differs(location, f"it has no handler that can take {name} at this point", None)
+            run.history.differs(location, f"it has no handler that can take {name} at this point", None)
         elif self._start(name, key, at, payload).is_rejected:
-            run.differs(location, f"it now rejects a message {name} that it had accepted", None)
+            run.history.differs(location, f"it now rejects a message {name} that it had accepted", None)
         run.run_until_idle()
 
     def _start(self, name: str, key: str, at: float, payload: Any) -> RunningHandler:

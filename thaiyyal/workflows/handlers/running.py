@@ -198,7 +198,7 @@ class Handlers:
     def _reply(self, handler: RunningHandler, status: str, value: Any) -> None:
         if handler.site.kind == UPDATE and self._run.is_live:
             self.new_replies.append([handler.key, status, value])
-        if handler.site.kind == UPDATE and self._run.matched is not None and status == COMPLETED:
+        if handler.site.kind == UPDATE and self._run.history.matched is not None and status == COMPLETED:
             is_record = isinstance(value, dict) and len(value) <= _COMPARED_FIELDS_MAX
             for field, part in value.items() if is_record else [("", value)]:
                 checksum = zlib.crc32(json.dumps(part, sort_keys=True, default=str).encode())

@@ -21,7 +21,7 @@ def watch_gathered_call(run: FunctionRun, site: CallSite, frame: FrameType) -> N
     number = run.calls
 
     def cancel() -> None:
-        if run.received > run._recorded_events:  # Otherwise an earlier turn has done this.
+        if run.is_live:  # Otherwise an earlier turn has done this.
             run.new_cancellations.append([number, run.received])
 
     # `gather` clears this flag of the tasks that it creates, which no other code can reach.

@@ -47,7 +47,7 @@ class Mailbox(Struct, array_like=True):
     served: dict[str, str] = {}
     """The senders of the running updates that block a handler here and there, by key."""
     earlier: dict[str, str] = {}
-    """Without a business key: the predecessor that has each of the latest updates."""
+    """The predecessor that has each of the latest updates, if the execution has no business key."""
 
     @property
     def is_due(self) -> bool:
