@@ -8,6 +8,7 @@ import json
 import pytest
 
 from tests.process.code.driver import run_programs
+from tests.process.code.handler_scenarios import HANDLER_SCENARIOS
 from tests.process.code.peers import PROGRAMS
 from tests.process.code.scenarios import SCENARIOS
 from tests.process.code.service import running_service
@@ -16,6 +17,9 @@ from tests.support.nodes.embedded_node import run_cli
 from thaiyyal import ApiError
 
 pytestmark = pytest.mark.shard("code-debugging")
+
+INSPECTED = SCENARIOS | {name: each for name, each in HANDLER_SCENARIOS.items() if "patched" not in name}
+"""The patched programs are left out, because they end on other code."""
 
 
 async def problems_of(client, id):
@@ -38,7 +42,7 @@ async def problems_of(client, id):
 
 async def test_the_programs_can_be_inspected_forked_and_replayed(tmp_path, monkeypatch):
     problems = {}
-    async with running_service(SCENARIOS) as service, thaiyyal(tmp_path) as engine:
+    async with running_service(INSPECTED) as service, thaiyyal(tmp_path) as engine:
         await run_programs(engine, service, timeout_s=40)
         for name, id in engine.ids.items():
             problems[name] = [each async for each in problems_of(engine.client, id)]
@@ -46,9 +50,9 @@ async def test_the_programs_can_be_inspected_forked_and_replayed(tmp_path, monke
             (tmp_path / f"{name}-redacted.tnx").write_bytes(await engine.client.debug_bundle(id))
     assert {name: found for name, found in problems.items() if found} == {}
     monkeypatch.chdir(PROGRAMS)
-    real = [str(tmp_path / f"{name}.tnx") for name in SCENARIOS]
+    real = [str(tmp_path / f"{name}.tnx") for name in INSPECTED]
     for arguments in ([*real, "--load", "on_thaiyyal"], map(str, tmp_path.glob("*.tnx"))):
         done = await asyncio.to_thread(run_cli, "debug", "replay", "--json", *arguments)
         verdicts = json.loads(done.stdout)["executions"]
-        assert len(verdicts) >= len(SCENARIOS)
+        assert len(verdicts) >= len(INSPECTED)
         assert not [json.dumps(each) for each in verdicts if each["outcome"] != "same"]
