@@ -203,9 +203,7 @@ class Turn(Struct, frozen=True, array_like=True):
     python: str = ""  # The minor version of the interpreter. Since feature level 21.
     repeats: list[tuple[int, int]] = []  # (call number, `Call.repeats`)
     policies: list[tuple[int, StepPolicy]] = []  # (call number, `Call.policy`)
-    messages: list[
-        tuple[str, int]
-    ] = []  # (name, events, or -1 if it was rejected) of the messages that it took
+    messages: list[tuple[str, int]] = []  # (name, events, or -1 if rejected) of those that it took
     replies: list[tuple[str, str]] = []  # (idempotency key, status) of an update, for each of the last items
     blocked: list[str] = []  # The handlers that cannot start now.
     is_discarded: bool = False  # The next turn must be a replay.

@@ -594,7 +594,7 @@ class FunctionRun:
     def is_patched(self, name: str) -> bool:
         """Return False while the function replays events that it had received before its code had this patch."""
         since = 0 if self._is_inspected else self.generated.marked_at(f"patch {name}")
-        if since > self.received and self.is_live:
+        if since > self.received and self.is_live and self.generated.may_mark(f"patch {name}"):
             self.generated.mark(f"patch {name}", self.received)
         elif since > self.received:
             self.unpatched[name] = None

@@ -29,7 +29,8 @@ class GeneratedValues:
         self._is_recording: Final = self._version > 1  # It needs feature level 21.
         self._recorded: Final[dict[str, Additions]] = {}
         self._marks: Final[dict[str, float]] = {}
-        self._before: Final = {each["key"]: each["fields"] for each in request.get("generated_before", ())}
+        self._before: Final = {each["key"]: each for each in request.get("generated_before", ())}
+        self._is_rerun: Final = "generated_before" in request
         self._occurrences: Final[Counter[str]] = Counter()
         self.new: list[list[Any]] = []
         """`[record, events received before]` for each record that the node does not have yet."""
@@ -52,6 +53,10 @@ class GeneratedValues:
         """Return the number of events at the earliest mark with this key, or infinity."""
         return self._marks.get(key, math.inf)
 
+    def may_mark(self, key: str) -> bool:
+        """Return False if this run repeats another execution, which did not have the mark yet."""
+        return not self._is_rerun or self._before.get(key, {}).get("at", math.inf) <= self._received()
+
     def load(self, data: Any, hint: Any, name: str, *, is_checked: bool, source: str = "") -> tuple[Any, Any]:
         """Return the value of some data, and the data with its generated fields. Raises `ConversionError`.
 
@@ -66,7 +71,9 @@ class GeneratedValues:
         known: Additions = self._recorded.get(key, [])
         load = partial(load_value, hint=hint, name=name, is_checked=is_checked)
         with unguarded():
-            value, fields = load_repeatably(data, known or self._before.get(key, []), load, hint, name)
+            value, fields = load_repeatably(
+                data, known or self._before.get(key, {}).get("fields", []), load, hint, name
+            )
         if len(fields) > len(known):
             self.new.append(
                 [stored_copy({"key": key, "fields": fields}, "a generated value"), self._received()]

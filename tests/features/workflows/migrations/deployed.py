@@ -19,11 +19,11 @@ class Project:
     """Deploys one file with the `deploy` command, and reads what an operator would."""
 
     def __init__(self, node, client, file):
-        self.node, self.client, self._file = node, client, file
+        self.node, self.client, self.file = node, client, file
 
     def deploy(self, source, *options):
-        self._file.write_text(PRELUDE + textwrap.dedent(source))
-        self.cli("deploy", str(self._file), *options)
+        self.file.write_text(PRELUDE + textwrap.dedent(source))
+        self.cli("deploy", str(self.file), *options)
 
     def cli(self, *arguments, status=0):
         done = self.node.cli(*arguments)

@@ -245,3 +245,28 @@ def test_a_migration_does_not_change_the_state_that_a_caller_was_told(project):
     project.deploy(account(cost='n + 10 * ctx.patched("fee")', more=', "unit": "points"'))
     assert "1 of 1 moved" in project.cli("workflows", "migrate", "account", id)
     assert project.client.update(id, "redeem", 1) == {"left": 22, "unit": "points"}
+
+
+def test_debug_replay_follows_the_patches_and_computed_policies_of_the_original(project, monkeypatch):
+    def rerun(what):
+        return f"""
+        @workflow("rerun")
+        async def rerun(ctx, seconds: int = 5):
+            for _ in range(2):
+                await ctx.with_policy(timeout_s=seconds).call(charge, what={what})
+                await ctx.signal("renew")
+        """
+
+    project.deploy(rerun('"old"'))
+    unpatched = project.start("rerun")
+    project.deploy(rerun('"new" if ctx.patched("price") else "old"'))
+    ids = [unpatched, project.start("rerun")]
+    for id in ids * 2:
+        project.client.signal(id, "renew")
+    assert [project.client.wait(id).status for id in ids] == ["completed"] * 2
+    monkeypatch.chdir(project.file.parent)
+    found = json.loads(project.cli("debug", "replay", *ids, "--load", project.file.stem, "--json"))
+    assert [each["outcome"] for each in found["executions"]] == ["same"] * 2
+    project.file.with_name("redacted.tnx").write_bytes(project.client.debug_bundle(ids[1]))
+    [found] = json.loads(project.cli("debug", "replay", "redacted.tnx", "--json"))["executions"]
+    assert found["outcome"] == "same"

@@ -54,6 +54,7 @@ class FieldContent(Enum):
     USAGE = auto()  # encoded
     ENTRY_TEXT = auto()  # a journal entry's text; depends on the entry's kind
     ANSWER = auto()  # a response from `outside`; depends on the request
+    REPLIES = auto()  # the TEXT keys of updates, each with its status
 
 
 _SCOPE: Final = {
@@ -178,8 +179,20 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "Concurrency": {FieldContent.OURS: "key on_full scope"},
     "RateLimit": {FieldContent.OURS: "key"},
     "GeneratedValues": {FieldContent.ITEM: "item"},
-    "CallEvent": {FieldContent.VALUE: "value"},
-    "Turn": {FieldContent.OURS: "calls python outcome cut_offs"},
+    "CallEvent": {FieldContent.VALUE: "value", FieldContent.NAME: "message"},
+    "Turn": {
+        FieldContent.OURS: "calls python outcome cut_offs",
+        FieldContent.NAME: "messages blocked",
+        FieldContent.REPLIES: "replies",
+    },
+    "Mailbox": {FieldContent.NAME: "blocked", FieldContent.TEXT: "refused served earlier"},
+    "Message": {FieldContent.NAME: "name", FieldContent.TEXT: "key by"},
+    "Update": {
+        FieldContent.NAME: "name",
+        FieldContent.TEXT: "digest",
+        FieldContent.OURS: "status",
+        FieldContent.ITEM: "reply",
+    },
     "FailedHandler": {FieldContent.OURS: "step"},
     "PendingStart": {
         FieldContent.OURS: "on_conflict",
@@ -434,7 +447,7 @@ class RecordingVisitor:
             return self.visit(found)
         if isinstance(found, dict):
             return {self._leaves(FieldContent.NAME, key): self._structs(each) for key, each in found.items()}
-        return found.__class__([self._structs(each) for each in found])
+        return found if isinstance(found, int) else found.__class__([self._structs(each) for each in found])
 
 
 def _for_text(content: FieldContent) -> FieldContent:
@@ -448,6 +461,9 @@ _SPECIAL: Final[dict[FieldContent, Mapper]] = {
     FieldContent.BY_PLACE: lambda visitor, found, _: {
         key: visitor.visit(each) for key, each in found.items()
     },
+    FieldContent.REPLIES: lambda visitor, found, _: [
+        (visitor._leaves(FieldContent.TEXT, key), status) for key, status in found
+    ],
     FieldContent.RESULTS: RecordingVisitor._results,
     FieldContent.RESULT: RecordingVisitor._result,
     FieldContent.TAGS: RecordingVisitor._tags,
