@@ -6,8 +6,8 @@ fails, and 1 after --timeout. In place of an ID, WORKFLOW/KEY names an execution
 
 \b
 Examples:
-  thaiyyal-node executions update subscription/c1 change_plan --payload '"pro"'
-  thaiyyal-node executions update cart/ada add --payload '"tea"' --start -i user=ada
+  thaiyyal-node executions update account/c1 change_plan --payload '"pro"'
+  thaiyyal-node executions update cart/ada add --payload 7 --start -i user=ada
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The output and the exit status are those of `executions update`. This command ne
 
 \b
 Example:
-  thaiyyal-node executions update-result subscription/c1 change_plan --key upgrade-17
+  thaiyyal-node executions update-result account/c1 change_plan --key order-17
 """
 
 from __future__ import annotations

@@ -325,7 +325,12 @@ async def test_a_migration_of_listed_executions_ignores_others_that_wake_meanwhi
         replica.wait(id, workflow_version=1)
     await replica.flush()
     migration = SimpleNamespace(
-        executions=["a", "c"], workflow_id="w", up_to=9, to_version=2, from_version=None
+        executions=["a", "c"],
+        workflow_id="w",
+        up_to=9,
+        to_version=2,
+        paused=False,
+        selects=lambda version: True,
     )
     found = []
     async for x in pending_executions(replica, "default", migration):

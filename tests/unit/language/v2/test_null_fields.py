@@ -41,6 +41,7 @@ REQUIRED: Mapping[str, Any] = {
     "timeout.timeout": "1s",
     "wait_signal.name": "paid",
     "sub_workflow.workflow_id": "w",
+    "execution_request.request": {},
     "task.step": "charge",
     "http.url": "https://a.example/",
     "cache.cache_op": "set",

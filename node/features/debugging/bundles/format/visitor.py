@@ -39,6 +39,7 @@ class FieldContent(Enum):
     RESULTS = auto()  # values by step number or step ID
     RESULT = auto()  # the value of the step that its struct names
     BY_PLACE = auto()  # structs by step ID and loop path
+    BY_KEY = auto()  # structs with TEXT keys
     ITEM = auto()  # `{item, index, outer}`
     STATE = auto()  # the shared state
     DIGEST = auto()  # a hash of values
@@ -185,7 +186,11 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.NAME: "messages blocked",
         FieldContent.REPLIES: "replies",
     },
-    "Mailbox": {FieldContent.NAME: "blocked", FieldContent.TEXT: "refused served earlier"},
+    "Mailbox": {
+        FieldContent.NAME: "blocked",
+        FieldContent.TEXT: "refused served earlier",
+        FieldContent.BY_KEY: "updates",
+    },
     "Message": {FieldContent.NAME: "name", FieldContent.TEXT: "key by"},
     "Update": {
         FieldContent.NAME: "name",
@@ -460,6 +465,9 @@ _SPECIAL: Final[dict[FieldContent, Mapper]] = {
     FieldContent.KEYS: lambda *_: None,
     FieldContent.BY_PLACE: lambda visitor, found, _: {
         key: visitor.visit(each) for key, each in found.items()
+    },
+    FieldContent.BY_KEY: lambda visitor, found, _: {
+        visitor._leaves(FieldContent.TEXT, key): visitor.visit(each) for key, each in found.items()
     },
     FieldContent.REPLIES: lambda visitor, found, _: [
         (visitor._leaves(FieldContent.TEXT, key), status) for key, status in found
