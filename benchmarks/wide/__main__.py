@@ -30,7 +30,7 @@ def _line(row: Row) -> str:
     cells = [
         row.case if row.is_met else f"**{row.case}**",
         row.interface,
-        f"{row.seconds * 1000:,.1f} ms",
+        f"{row.seconds * 1000:,.2f} ms",
         row.baseline,
         f"{row.ratio:.2f}",
         "" if row.target is None else f"{row.target:g}",

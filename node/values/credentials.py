@@ -25,6 +25,7 @@ from typing import Any, Final
 from msgpack import Unpacker
 from msgpack.exceptions import UnpackException
 
+from node.language.shared_values import computed_once
 from node.values.classified_format import ROW_BYTES, KeyScope, mask
 from node.values.prefixes import common_prefix
 from node.values.references import ReferenceInvalid, array_of, elements, text_element, text_of_element
@@ -136,6 +137,19 @@ def may_name_credentials(piece: bytes) -> bool:
     return any(pattern.search(piece) for pattern in patterns)
 
 
+def _named_in(value: bytes, *, links: bool = False) -> tuple[list[str], list[str]]:
+    """Return the credentials of an encoded value, and separately the passwords that are ordinary words."""
+    found: list[str] = []
+    words: list[str] = []
+    if may_have_credentials(value):
+        for find in (_token_fields, _request_fields, _tokens_in_texts, _marked_strings):
+            found += find(value)
+        found += _signatures(value, links=links)
+        for text in _password_fields(value):
+            (words if _ORDINARY_WORDS.fullmatch(text) else found).append(text)
+    return found, words
+
+
 class Credentials:
     """The credentials in some encoded values. The object is false if there are none."""
 
@@ -149,15 +163,10 @@ class Credentials:
         found: dict[str, None] = {}
         words: set[str] = set()  # In `{"password": "required"}`, the value is masked but its copies are not.
         for value in named:
-            if value is not None and may_have_credentials(value):
-                for find in (_token_fields, _request_fields, _tokens_in_texts, _marked_strings):
-                    found.update(dict.fromkeys(find(value)))
-                found.update(dict.fromkeys(_signatures(value, links=links)))
-                for text in _password_fields(value):
-                    if _ORDINARY_WORDS.fullmatch(text):
-                        words.add(text)
-                    else:
-                        found[text] = None
+            if value is not None:
+                own, ordinary = _named_in(value, links=True) if links else computed_once(_named_in, value)
+                found.update(dict.fromkeys(own))
+                words.update(ordinary)
         for value in marked:
             found.update(dict.fromkeys([*_marked_strings(value), *_signatures(value, links=links)]))
         texts = [text for text in found if text and not _is_placeholder(text)]

@@ -13,6 +13,7 @@ import hashlib
 import os
 import threading
 from abc import ABC, abstractmethod
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,7 @@ from msgspec.structs import replace
 
 from node.language.messages import SegmentResult, Task
 from node.values.encrypted_format import for_store, from_store
+from node.values.recent_values import RecentValues
 from node.values.references import (
     CHUNK_BYTES,
     REFERENCE_MARKER,
@@ -54,14 +56,22 @@ class PayloadExchange(ABC):
     def write_to_outbox(self, value: bytes, reference: PayloadReference) -> None:
         """Write the value to the outbox, and return once it is there. Raises OSError."""
 
-    def resolve_references(self, task: Task) -> Task:
-        """Return the task with each reference replaced by its value. Raises PayloadLost."""
+    @cached_property
+    def _recent(self) -> RecentValues:
+        return RecentValues(self.resolve)
+
+    def resolve_references(self, task: Task, *, is_repeated: bool = False) -> Task:
+        """Return the task with each reference replaced by its value. Raises PayloadLost.
+
+        `is_repeated` means that further tasks will probably have the same inputs and earlier results.
+        """
         if not values_with_references(task):
             return task
+        resolve = self._recent.get if is_repeated else self.resolve
         return replace(
             task,
-            inputs={step: self.resolve(value) for step, value in task.inputs.items()},
-            context=self._resolve_value(task.context),
+            inputs={step: resolve(value) for step, value in task.inputs.items()},
+            context=task.context and resolve(task.context),
             item=self._resolve_value(task.item),
             resume=self._resolve_value(task.resume),
         )

@@ -11,6 +11,7 @@ import contextlib
 import logging
 import math
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Final, Protocol
 
 import msgspec
@@ -153,9 +154,19 @@ class PayloadPool:
         named = [frame for frame in frames if self._needs_fetch(frame)]
         here = set(self._fetching) | set(self._storing)
         plain = frames
+        local: dict[TaskKey, list[bytes]] = {}
         if named or here:
-            plain = [frame for frame in frames if _key(frame) not in here and not self._needs_fetch(frame)]
+            local = self._local_payloads([frame for frame in named if _key(frame) not in self._in_use])
+            plain = [
+                frame
+                for frame in frames
+                if (key := _key(frame)) not in here and (key in local or not self._needs_fetch(frame))
+            ]
         self._pool.submit(plain)  # first, so that no task is accepted if this raises
+        if local:
+            named = [frame for frame in named if _key(frame) not in local]
+            for key in local.keys() - here:
+                self._service.retain(self._in_use.setdefault(key, local[key]))
         for frame in frames:
             if frame.tenant != DEFAULT_TENANT:
                 self._tenants[_key(frame)] = frame.tenant
@@ -222,6 +233,16 @@ class PayloadPool:
         return bool(values_with_references(frame.task)) or (
             self._vault is not None and self._vault.is_behind(frame.tenant)
         )
+
+    def _local_payloads(self, frames: list[TaskFrame]) -> dict[TaskKey, list[bytes]]:
+        """Return the payloads of each task that has to wait for nothing, as most items of a loop do."""
+        found, is_local = {}, cache(self._service.is_local)
+        for frame in frames:
+            names = task_payload_hashes(frame.task)
+            is_behind = self._vault is not None and self._vault.is_behind(frame.tenant)
+            if not is_behind and all(is_local(name, frame.tenant) for name in names):
+                found[_key(frame)] = names
+        return found
 
     async def _fetch(self, frame: TaskFrame) -> None:
         assert self._pool is not None

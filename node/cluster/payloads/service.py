@@ -66,6 +66,7 @@ from node.worker.supervision.runner_user import RunnerUser
 log = logging.getLogger(__name__)
 
 
+_RECENTLY_USED_MAX: Final = 256
 _MANIFEST_BYTES_MAX: Final = 16 * 1024
 _PENALTY_S: Final = 60.0
 """How long an unresponsive voter is tried last. Each attempt can wait several seconds for a connection."""
@@ -171,6 +172,7 @@ class PayloadService:
         self._fetching: dict[tuple[bytes, str], asyncio.Task[None]] = {}  # by name and tenant
         self._penalized_until: dict[str, float] = {}  # unresponsive voters are tried last until then
         self._in_use: dict[bytes, int] = {}  # payloads that a task here reads
+        self._recently_used: dict[bytes, PayloadManifest] = {}
         self._backlog: dict[bytes, None] = {}  # missing payloads that a full scan found
         self._recent: dict[bytes, float] = {}  # missing, recently stored payloads, and since when
         # time of the oldest unprocessed table change; multi-region only
@@ -432,13 +434,23 @@ class PayloadService:
         Raises `NotFound`, `Unavailable` or `StorageFull`, in which case none of them is retained.
         """
         names = list(dict.fromkeys(names))
-        for name in names:
-            self._in_use[name] = self._in_use.get(name, 0) + 1
+        self.retain(names)
         try:
             await _run_all(self._ensure_local(name, tenant) for name in names)
         except BaseException:
             self.done_with(names)
             raise
+
+    def is_local(self, name: bytes, tenant: str) -> bool:
+        """Return whether a payload that `use` has recently fetched for this tenant is still whole on this disk."""
+        manifest = self._recently_used.get(name)
+        objects = () if manifest is None or manifest.tenant != tenant else (name, *manifest.chunks)
+        return bool(objects) and all(map(self.store.verify, objects))
+
+    def retain(self, names: Iterable[bytes]) -> None:
+        """Retain distinct payloads on this disk until `done_with` is called."""
+        for name in names:
+            self._in_use[name] = self._in_use.get(name, 0) + 1
 
     def done_with(self, names: Iterable[bytes]) -> None:
         """Release payloads after a successful `use`."""
@@ -477,6 +489,9 @@ class PayloadService:
         manifest = decode_manifest(manifest_data)
         if manifest.tenant != tenant:
             raise _not_stored(name)
+        self._recently_used[name] = manifest
+        if len(self._recently_used) > _RECENTLY_USED_MAX:
+            del self._recently_used[next(iter(self._recently_used))]
         missing = [digest for digest in dict.fromkeys(manifest.chunks) if not self.store.verify(digest)]
         if not missing:
             return

@@ -39,6 +39,7 @@ from node.language.mocks.sample_steps import SAMPLE, TASK_POSITION, without_effe
 from node.language.plan import Plan, StepPlan
 from node.language.runtime.breakpoints import BreakpointEvaluator
 from node.language.runtime.input_digest import compute_input_digest
+from node.language.shared_values import computed_once
 from node.language.steps.base import RunState, Services, Suspend
 from node.language.v2.plan import ITEM, context_names
 from node.language.v2.steps.code import TURN, has_session, spawn_of_turn
@@ -192,14 +193,14 @@ class _SegmentRun:
         state = self.state = RunState(task.execution_id, task.idempotency_key)
         steps = plan.steps
         for index, encoded in task.inputs.items():
-            state.results[steps[index].id] = codec.decode(encoded)
+            state.results[steps[index].id] = computed_once(codec.decode, encoded)
         is_test_run = GIVEN in plan.definition.step_types
         if (
             (task.state is None or plan.language_version == 2 or is_test_run or task.has_new_inputs)
             and (task.context is not None or plan.definition.inputs)
             and (plan.code_step is None or is_inspected or is_test_run or _reads_inputs(plan, task))
         ):
-            given = codec.decode(task.context) if task.context is not None else None
+            given = computed_once(codec.decode, task.context) if task.context is not None else None
             state.inputs = self._bind_inputs(extract_provided_values(state, given) if is_test_run else given)
         if task.state is not None:
             state.decode(task.state)

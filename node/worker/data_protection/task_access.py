@@ -23,6 +23,7 @@ from node.language import codec
 from node.language.messages import SegmentResult, StepError, StepPolicy, Task
 from node.language.plan import Plan
 from node.language.runtime.redaction import NOTHING_HIDDEN, HiddenValues
+from node.language.shared_values import computed_once
 from node.language.steps import uris
 from node.schema.feature_levels import LEVEL_0_24
 from node.values.credentials import NO_CREDENTIALS, Credentials, may_have_credentials
@@ -143,11 +144,11 @@ class TaskAccess:
             task = replace(task, resume=None)
 
         def decrypt(value: bytes | None) -> bytes | None:
-            return None if value is None else encryptor.decrypt(value)
+            return None if value is None else computed_once(encryptor.decrypt, value)
 
         return replace(
             task,
-            inputs={step: encryptor.decrypt(value) for step, value in task.inputs.items()},
+            inputs={step: computed_once(encryptor.decrypt, value) for step, value in task.inputs.items()},
             state=decrypt(task.state),
             context=decrypt(task.context),
             item=decrypt(task.item),
@@ -157,7 +158,7 @@ class TaskAccess:
     def find_credentials(self, task: Task) -> None:
         """Record the credentials in a decrypted task, to mark them in its values and mask them in its messages."""
         assert self is not NO_ACCESS, "a task that may read credentials has its own"
-        values = [value for value in _values_of(task) if may_have_credentials(value)]
+        values = [value for value in _values_of(task) if computed_once(may_have_credentials, value)]
         if values or self.history:
             deferred = self.history.values() if self.history else ()
             self._credentials, self._level = Credentials(chain(values, deferred)), task.level

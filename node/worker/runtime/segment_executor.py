@@ -224,13 +224,10 @@ class SegmentExecutor:
     def _prepare_task(self, loaded: LoadedPlan, task: Task, access: TaskAccess) -> Task:
         """Return the task with its offloaded values loaded and all values decrypted."""
         if self._payloads is not None:
-            if (
-                access is not NO_ACCESS
-                and loaded.kinds[task.segment].is_turn
-                and is_too_large_to_load(task.resume)
-            ):
+            is_turn = loaded.kinds[task.segment].is_turn
+            if access is not NO_ACCESS and is_turn and is_too_large_to_load(task.resume):
                 task = access.defer_history(task, self._payloads.resolve)
-            task = self._payloads.resolve_references(task)
+            task = self._payloads.resolve_references(task, is_repeated=is_turn or bool(task.path))
         task = access.decrypt_task(task)
         if access is not NO_ACCESS:
             access.find_credentials(task)
