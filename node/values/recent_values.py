@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
+from time import monotonic, sleep
 from typing import Final
 
 from node.language.shared_values import SharedValue
@@ -34,13 +34,13 @@ class RecentValues:
             return value
         with self._lock:
             if (found := self._values.pop(value, None)) is not None:
-                self._values[value] = found[0], time.monotonic()
+                self._values[value] = found[0], monotonic()
                 return found[0]
             self._make_room(full_size([value]))
         loaded = SharedValue(self._load(value))
         with self._lock:
             self._make_room(len(loaded))
-            self._values[value] = loaded, time.monotonic()
+            self._values[value] = loaded, monotonic()
             if not self._is_sweeping:
                 threading.Thread(target=self._sweep, name="recent values", daemon=True).start()
                 self._is_sweeping = True
@@ -53,9 +53,9 @@ class RecentValues:
 
     def _sweep(self) -> None:
         while True:
-            time.sleep(idle_s)
+            sleep(idle_s)
             with self._lock:
-                since = time.monotonic() - idle_s
+                since = monotonic() - idle_s
                 self._values = {key: each for key, each in self._values.items() if each[1] > since}
                 if not self._values:
                     self._is_sweeping = False

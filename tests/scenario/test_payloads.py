@@ -222,6 +222,20 @@ async def test_a_result_that_waits_for_a_majority_outlives_every_sweep(
         assert await read(alone, reference) == value(1.5)
 
 
+async def test_a_task_needs_no_fetch_while_its_payload_is_whole_and_belongs_to_its_tenant(
+    tmp_path: Path,
+) -> None:
+    async with three_voters(tmp_path) as rig:
+        leader = await rig.leader()
+        service = leader.payloads
+        name = (await service.keep(value(2.5), tenant="default")).hash
+        await service.use([name], "default")
+        assert (service.is_local(name, "default"), service.is_local(name, "acme")) == (True, False)
+        chunk = leader.coordinator.payloads.rows[name].manifest.chunks[1]
+        object_path(leader.directory / "payloads" / "objects", chunk).unlink()
+        assert not service.is_local(name, "default")
+
+
 async def test_a_damaged_chunk_is_fetched_again(tmp_path: Path) -> None:
     async with three_voters(tmp_path) as rig:
         leader = await rig.leader()

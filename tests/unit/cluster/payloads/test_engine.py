@@ -216,6 +216,9 @@ class FakeService:
             raise self.errors.pop(0)
         self.using += names
 
+    def is_local(self, name: bytes, tenant: str) -> bool:
+        return False
+
     def done_with(self, names: list[bytes]) -> None:
         for name in names:
             self.using.remove(name)
