@@ -87,7 +87,7 @@ def test_further_items_process_no_large_value(monkeypatch, is_encrypted):
     assert max(processed) < 100
 
 
-@pytest.mark.parametrize("call", ["reverse(#)", "sort(#, x => -x.id)", "concat(#, #)", "slice(#, 1)"])
+@pytest.mark.parametrize("call", ["reverse(#)", "sort(#, x => -x.id)", "# + #", "slice(#, 1)"])
 def test_an_item_does_not_change_what_the_next_one_reads(call):
     body = f"[length(inputs.rows), inputs.rows[0].id, length({call.replace('#', 'inputs.rows')}) > 0]"
     assert list(run_items(Store(), body, 3)) == [[1000, 0, True]] * 3
