@@ -34,6 +34,7 @@ from node.language.messages import (
 )
 from node.language.plan import Plan, StepPlan
 from node.language.runtime.redaction import HiddenValues
+from node.language.shared_values import computed_once
 from node.language.v2.expressions.grammar import fields_read_in
 from node.language.v2.step_types import MESSAGE_TYPES
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
@@ -174,8 +175,8 @@ class TaskClassifier(TaskTransform):
         `foreign_depth` is the depth for data under key rows that do not enclose the step.
         """
         if self._tenant_encryptor is not None:
-            value = self._tenant_encryptor.decrypt(value)
-        if not may_contain_classified(value):
+            value = computed_once(self._tenant_encryptor.decrypt, value)
+        if not computed_once(may_contain_classified, value):
             return value, _NONE
         locks: set[KeyScope] = set()
         value, rows = self._keys.decrypt(value, seen=locks), self._rows
