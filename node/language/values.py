@@ -385,6 +385,8 @@ def json_float(number: float) -> str:
     if -1e15 < number < 1e15 and number == int(number) and (number != 0.0 or math.copysign(1.0, number) > 0):
         return str(int(number))
     size = abs(number)
+    if 1e-4 <= size < 1e15:  # Python writes such a fraction without an exponent too.
+        return repr(number)
     sign, digits, exponent = _decimal_parts(number)
     if size == 0.0 or 1e-6 <= size < 1e21:
         return sign + _plain_decimal(digits, exponent)

@@ -12,10 +12,12 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from decimal import ROUND_HALF_UP, Context, Decimal
 from difflib import get_close_matches
-from functools import cmp_to_key, partial
+from functools import partial
+from itertools import count as count_from
 from itertools import islice
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
@@ -33,6 +35,7 @@ from node.language.v2.expressions.numeric_strings import (
     is_formatted_number,
 )
 from node.language.v2.expressions.operators import kind_name, number
+from node.language.v2.expressions.ordering import has_native_order, sorted_by
 from node.language.v2.expressions.scope import (
     LIST_LENGTH_MAX,
     TEXT_LENGTH_MAX,
@@ -195,8 +198,10 @@ def _link(arguments: Sequence[Closure | LambdaFunction], position: int) -> Closu
 def _call(
     name: str, function: Callable[..., Value], arguments: Sequence[Closure | LambdaFunction], position: int
 ) -> Closure:
+    operands = [each.caller if isinstance(each, LambdaFunction) else each for each in arguments]
+
     def run(scope: ExpressionScope) -> Value:
-        values = [a.caller(scope) if isinstance(a, LambdaFunction) else a(scope) for a in arguments]
+        values = [operand(scope) for operand in operands]
         try:
             if scope.work_left is None:
                 return function(*values)
@@ -210,6 +215,23 @@ def _call(
             raise type(error)(f"{name}: {error.reason}", position) from None
         except (ArithmeticError, ValueError) as error:
             raise ExpressionError(f"{name} has no result: {error}", position) from error
+
+    parameters = {name for each in arguments if isinstance(each, LambdaFunction) for name in each.parameters}
+    return _restoring_names(run, parameters) if parameters else run
+
+
+def _restoring_names(inner: Closure, parameters: set[str]) -> Closure:
+    """Wrap a function call, so that the parameters of its lambda are not visible afterwards."""
+
+    def run(scope: ExpressionScope) -> Value:
+        names = scope.names
+        shadowed = {name: names[name] for name in parameters if name in names}
+        try:
+            return inner(scope)
+        finally:
+            for name in parameters:
+                names.pop(name, None)
+            names.update(shadowed)
 
     return run
 
@@ -297,6 +319,18 @@ def text_of(value: Value) -> str:
     return text if text is not None else _to_json(value)
 
 
+def texts_of(values: Iterable[Value]) -> Iterator[str]:
+    """Yield `text_of` each value. A number that repeats is formatted only once."""
+    numbers: dict[float, str] = {}
+    for value in values:
+        if type(value) is str:
+            yield value
+        elif type(value) is float and value:  # 0 and -0 are equal, but their texts differ.
+            yield numbers.get(value) or numbers.setdefault(value, operators.number_text(value))
+        else:
+            yield text_of(value)
+
+
 def _escape(value: Value, syntax: Value = "html") -> str:
     if type(syntax) is not str or syntax not in SYNTAXES:
         raise ExpressionError(f"the syntax must be one of {', '.join(SYNTAXES)}")
@@ -370,11 +404,12 @@ def _round(value: Value, digits: Value = 0.0) -> Value:
     ):
         return amount
     # `repr` gives the shortest decimal for the float, so 1.005 rounds as written, not as stored.
-    exact = Decimal(repr(amount)).quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP, _ROUNDING)
+    exact = Decimal(repr(amount)).quantize(_LAST_PLACES[places], ROUND_HALF_UP, _ROUNDING)
     return float(exact)
 
 
 _ROUNDING = Context(prec=40)
+_LAST_PLACES = {places: Decimal(1).scaleb(-places) for places in range(-15, 16)}
 
 
 def _round_integer(value: int, unit: int) -> Value:
@@ -405,7 +440,7 @@ def _extreme(choose: Callable[[Sequence[Any]], Any], name: str) -> Callable[...,
         items = _array(arguments[0]) if len(arguments) == 1 else list(arguments)
         if not items:
             raise ExpressionError(f"an empty array has no {name}")
-        for item in items[1:]:
+        for item in () if has_native_order(items) else items[1:]:
             operators.less(items[0], item)  # raises when they cannot be ordered
         return choose(items)
 
@@ -424,11 +459,11 @@ def _with_element_in_errors(run: Callable[..., Value]) -> Callable[..., Value]:
 
     def run_on_array(items: Value, *arguments: Value) -> Value:
         array = _array(items)
-        numbered = enumerate(array)
+        numbered = zip(count_from(0.0), array, strict=False)
         try:
             return run(numbered, *arguments)
         except ExpressionError as error:
-            at = next(numbered, (len(array), None))[0] - 1
+            at = int(next(numbered, (len(array), None))[0]) - 1
             cause = error  # Python unbinds `error` after this block, and the text is built lazily.
 
             def text() -> str:
@@ -439,77 +474,66 @@ def _with_element_in_errors(run: Callable[..., Value]) -> Callable[..., Value]:
     return run_on_array
 
 
-_Numbered = Iterator[tuple[int, Value]]
+_Numbered = Iterator[tuple[float, Value]]
 
 
 @_with_element_in_errors
 def _map(numbered: _Numbered, function: Callable[..., Value]) -> list[Value]:
-    return [function(item, float(at)) for at, item in numbered]
+    return [function(item, at) for at, item in numbered]
 
 
-def _test(function: Callable[..., Value], item: Value, at: int) -> bool:
-    return operators.boolean(function(item, float(at)), "the function")
+def _is_true(result: Value) -> bool:
+    return operators.boolean(result, "the function")
 
 
 @_with_element_in_errors
 def _filter(numbered: _Numbered, function: Callable[..., Value]) -> list[Value]:
-    return [item for at, item in numbered if _test(function, item, at)]
+    return [
+        item
+        for at, item in numbered
+        if (met := function(item, at)) is not False and (met is True or _is_true(met))
+    ]
 
 
 @_with_element_in_errors
 def _find(numbered: _Numbered, function: Callable[..., Value]) -> Value:
-    return next((item for at, item in numbered if _test(function, item, at)), None)
+    return next((item for at, item in numbered if _is_true(function(item, at))), None)
 
 
 @_with_element_in_errors
 def _any(numbered: _Numbered, function: Callable[..., Value]) -> bool:
-    return any(_test(function, item, at) for at, item in numbered)
+    return any(_is_true(function(item, at)) for at, item in numbered)
 
 
 @_with_element_in_errors
 def _all(numbered: _Numbered, function: Callable[..., Value]) -> bool:
-    return all(_test(function, item, at) for at, item in numbered)
+    return all(_is_true(function(item, at)) for at, item in numbered)
 
 
 @_with_element_in_errors
 def _reduce(numbered: _Numbered, function: Callable[..., Value], start: Value) -> Value:
     result = start
     for at, item in numbered:
-        result = function(result, item, float(at))
+        result = function(result, item, at)
     return result
-
-
-def _compare(left: Value, right: Value) -> int:
-    if left is None or right is None:
-        return (left is not None) - (right is not None)
-    if "" in (left, right) and {type(left), type(right)} & {float, int} and not emulate_release_0_1.get():
-        return -1 if left == "" else 1  # an empty cell in a column of numbers
-    if operators.less(left, right):
-        return -1
-    return 1 if operators.less(right, left) else 0
 
 
 def _sort(items: Value, key: Any = None, order: Value = "asc") -> list[Value]:
     """Sort stably in "asc" or "desc" order. Nulls are the smallest values."""
-    return sorted_by([(item if key is None else key(item), item) for item in _array(items)], order)
+    array = _array(items)
+    return sorted_by(array if key is None else [key(item) for item in array], array, order)
 
 
-def sorted_by(keyed: list[tuple[Value, Value]], order: Value) -> list[Value]:
-    """Sort (key, item) pairs stably and return the items. Nulls are smallest, followed by empty strings.
-
-    Raises `ExpressionError` for keys of mixed types.
-    """
-    if order not in ("asc", "desc"):
-        raise ExpressionError('the order is "asc" or "desc"')
-    sign = 1 if order == "asc" else -1
-
-    def compare(left: tuple[Value, Value], right: tuple[Value, Value]) -> int:
-        return sign * _compare(left[0], right[0])
-
-    return [item for _, item in sorted(keyed, key=cmp_to_key(compare))]
+def distinct_by(keys: Sequence[Value], items: Sequence[Value]) -> list[Value]:
+    """Return the first item for each distinct key."""
+    seen: dict[Hashable, Value] = {}
+    for key, item in zip(keys, items, strict=True):
+        is_own_identity = type(key) is str or (type(key) is float and key and key == key)
+        seen.setdefault(key if is_own_identity else (_identity_text(key),), item)
+    return list(seen.values())
 
 
-def identity_key(value: Value) -> str:
+def _identity_text(value: Value) -> str:
     """Return a string that is the same for equal values."""
     if emulate_release_0_1.get():
         return f"{kind_name(value)}{value if isinstance(value, (str, float, bool)) else _to_json(value)}"
@@ -528,13 +552,10 @@ def _canonicalize(value: Value) -> Value:
 
 
 def _unique(items: Value, key: Any = None) -> list[Value]:
-    seen: dict[str, Value] = {}
     array = _array(items)
     keys = array if key is None else [key(item) for item in array]
     check_distinct(keys)
-    for value, item in zip(keys, array, strict=True):
-        seen.setdefault(identity_key(value), item)
-    return list(seen.values())
+    return distinct_by(keys, array)
 
 
 def _flatten(items: Value, depth: Value = 1.0) -> list[Value]:
@@ -575,15 +596,22 @@ def _zip(*arrays: Value) -> list[Value]:
     return [list(row) for row in zip(*map(_array, arrays), strict=False)]
 
 
-def _group_by(items: Value, key: Callable[..., Value]) -> dict[str, Value]:
-    groups: dict[str, Value] = {}
-    for item in _array(items):
-        groups.setdefault(text_of(key(item)), []).append(item)
-    return groups
+def grouped_by(keys: Iterable[Value], items: Sequence[Value]) -> dict[str, list[Value]]:
+    """Group the items by the text of their keys."""
+    groups: defaultdict[str, list[Value]] = defaultdict(list)
+    for text, item in zip(texts_of(keys), items, strict=True):
+        groups[text].append(item)
+    return dict(groups)
+
+
+def _group_by(items: Value, key: Callable[..., Value]) -> dict[str, list[Value]]:
+    array = _array(items)
+    return grouped_by(map(key, array), array)
 
 
 def _key_by(items: Value, key: Callable[..., Value]) -> dict[str, Value]:
-    return {text_of(key(item)): item for item in _array(items)}
+    array = _array(items)
+    return dict(zip(texts_of(map(key, array)), array, strict=True))
 
 
 def _from_entries(entries: Value) -> dict[str, Value]:
@@ -645,7 +673,7 @@ def _split(text: Value, separator: Value) -> list[Value]:
 
 
 def _join(items: Value, separator: Value = "") -> str:
-    between, texts = _text(separator), [text_of(item) for item in _array(items)]
+    between, texts = _text(separator), list(texts_of(_array(items)))
     if sum(map(len, texts)) + len(between) * len(texts) > TEXT_LENGTH_MAX + len(between):
         raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
     return between.join(texts)
@@ -676,7 +704,7 @@ def _length(value: Value) -> float:
 def _index_of(value: Value, item: Value) -> float:
     if type(value) is str:
         return float(value.find(_text(item)))
-    return next((float(at) for at, other in enumerate(_array(value)) if operators.equal(other, item)), -1.0)
+    return float(operators.index_of(item, _array(value)))
 
 
 def _reverse(value: Value) -> Value:

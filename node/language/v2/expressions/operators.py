@@ -245,20 +245,27 @@ def scalar_text(value: Value) -> str | None:
 
 def json_text(value: Value) -> str:
     """Encode a value as JSON, with integers as plain digits. Raises `ValueError` if JSON cannot represent it."""
-    plain_json = _whole_as_int(to_json(value))
-    return json.dumps(plain_json, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
+    return _encode_json(_json_data(value))
 
 
-def _whole_as_int(value: Any) -> Any:
-    if type(value) is float:
-        if emulate_release_0_1.get():
-            return int(value) if value.is_integer() and abs(value) < 1e15 else value
-        return to_int_if_exact(value)
-    if isinstance(value, list):
-        return [_whole_as_int(item) for item in value]
-    if isinstance(value, dict):
-        return {key: _whole_as_int(item) for key, item in value.items()}
-    return value
+_encode_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
+
+
+def _json_data(value: Value) -> Any:
+    """Return `to_json` of the value, with whole numbers as ints."""
+    kind = type(value)
+    if kind is float and math.isfinite(value):
+        if not value.is_integer():
+            return value
+        if abs(value) < 1e15:
+            return int(value)
+        return value if emulate_release_0_1.get() else to_int_if_exact(value)
+    if kind is dict:
+        return {key: item if type(item) is str else _json_data(item) for key, item in value.items()}
+    if kind is list:
+        return [item if type(item) is str else _json_data(item) for item in value]
+    plain = to_json(value)
+    return _json_data(plain) if type(plain) in (float, dict, list) else plain
 
 
 def add(left: Value, right: Value) -> Value:
@@ -394,10 +401,21 @@ def _comparable_pair(left: Value, right: Value) -> tuple[Value, Value]:
     )
 
 
+def index_of(needle: Value, items: list[Value]) -> int:
+    """Return the index of the first item that is `equal` to the needle, or -1."""
+    if type(needle) is str or (
+        type(needle) is float and needle == needle and {float}.issuperset(map(type, items))
+    ):
+        return (
+            items.index(needle) if needle in items else -1
+        )  # Python's `==` is the same as `equal` for these.
+    return next((at for at, item in enumerate(items) if equal(needle, item)), -1)
+
+
 def contains(needle: Value, haystack: Value) -> bool:
     """Evaluate `needle in haystack` for an array element, an object key or a substring."""
     if isinstance(haystack, list):
-        return any(equal(needle, item) for item in haystack)
+        return index_of(needle, haystack) >= 0
     if type(haystack) is str and type(needle) is str:
         return needle in haystack
     if type(haystack) is dict and type(needle) is str:

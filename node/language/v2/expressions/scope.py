@@ -18,6 +18,7 @@ LIST_LENGTH_MAX = 1_000_000
 """The longest array that an expression may build, to limit memory use."""
 WEIGHED_DEPTH_MAX = 100
 """The deepest value allowed under a work limit. Python's own recursion limit varies between versions."""
+_ABSENT = object()
 _TOO_MUCH = "the expression is too much work here"
 
 emulate_release_0_1: ContextVar[bool] = ContextVar("level2.as_before", default=False)
@@ -177,9 +178,8 @@ class ExpressionScope:
         self.work_left: int | None = None
         self.texts: FilledTexts | None = None  # If it is set, each filled-in template is recorded here.
 
-    def count_call(self, size: int) -> None:
-        """Charge one call of a lambda whose body has `size` tokens."""
-        self.calls_left -= 1
+    def check_call(self, size: int) -> None:
+        """Enforce the limits for a lambda call that was just counted. The lambda's body has `size` tokens."""
         if self.calls_left < 0:
             raise ExpressionError("the expression runs too many function bodies; split the work")
         if self.work_left is not None:
@@ -225,20 +225,22 @@ class LambdaFunction:
         self.size = size
 
     def caller(self, scope: ExpressionScope) -> Callable[..., Value]:
-        """Return a Python callable for the lambda. Its parameters are in `scope.names` only during a call."""
-        names, body, parameters, size = scope.names, self.body, self.parameters, self.size
+        """Return a Python callable for the lambda, which takes one to three values.
 
-        def call(*values: Value) -> Value:
-            scope.count_call(size)
-            shadowed = [(name, names[name]) for name in parameters if name in names]
-            for name, value in zip(parameters, values, strict=False):
-                names[name] = value
-            try:
-                return body(scope)
-            finally:
-                for name in parameters:
-                    names.pop(name, None)
-                for name, value in shadowed:
-                    names[name] = value
+        A call leaves its parameters in `scope.names`. The caller must restore those names after the last call.
+        """
+        names, body, size = scope.names, self.body, self.size
+        first, second, third = (*self.parameters, "", "")[:3]
+
+        def call(one: Value, two: Value = _ABSENT, three: Value = _ABSENT) -> Value:
+            scope.calls_left -= 1
+            if scope.calls_left < 0 or scope.work_left is not None:
+                scope.check_call(size)
+            names[first] = one
+            if second and two is not _ABSENT:
+                names[second] = two
+                if third and three is not _ABSENT:
+                    names[third] = three
+            return body(scope)
 
         return call

@@ -6,11 +6,12 @@ are errors here: an input that is not an array, a non-boolean condition, and an 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import compress
 from typing import Any
 
 from node.language.steps.base import RunState, Services, Step, StepFailed
-from node.language.v2.expressions.functions import identity_key, sorted_by, text_of
+from node.language.v2.expressions.functions import distinct_by, grouped_by
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.missing_fields import absent_field_problem
 from node.language.v2.expressions.numeric_strings import check_distinct, check_sort_keys, sort_step_message
@@ -21,6 +22,7 @@ from node.language.v2.expressions.operators import (
     sum_numbers,
     to_plain_value,
 )
+from node.language.v2.expressions.ordering import sorted_by
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.value_previews import describe_element, preview_value
 from node.language.values import Value
@@ -106,32 +108,34 @@ def array_of(step: Step, inputs: Sequence[Value]) -> list[Value]:
 class ElementEvaluator:
     """Evaluates an expression for each element of an array, and reuses one scope for all of them."""
 
-    __slots__ = ("compiled", "field", "scope", "step")
+    __slots__ = ("compiled", "field", "items", "scope", "step")
 
     def __init__(
         self, step: Step, field: str, text: Value, state: RunState, services: Services, items: list[Value]
     ) -> None:
         self.step = step
         self.field = field
+        self.items = items
         self.compiled = _compiled(step, field, text)
         self.scope = scope_of([None], state, services, items=items)
 
-    def evaluate(self, index: int, item: Value) -> Value:
-        scope = self.scope
-        names = scope.names
-        names["item"] = names["input"] = scope.current = item
-        names["index"] = float(index)
+    def values(self, *, is_condition: bool = False) -> Iterator[Value]:
+        """Yield the value for each element, which is evaluated on demand. A condition must give a boolean."""
+        scope, names, run = self.scope, self.scope.names, self.compiled.run
+        index = 0.0
         try:
-            return self.compiled.run(scope)
+            for item in self.items:
+                names["item"] = names["input"] = scope.current = item
+                names["index"] = index
+                value = run(scope)
+                if is_condition and value is not True and value is not False:
+                    raise ExpressionError(
+                        f"a condition must give true or false, this gives {kind_name(value)}", 0
+                    )
+                yield value
+                index += 1.0
         except ExpressionError as error:
-            raise self._failed(error, index) from None
-
-    def matches(self, index: int, item: Value) -> bool:
-        value = self.evaluate(index, item)
-        if value is True or value is False:
-            return value
-        error = ExpressionError(f"a condition must give true or false, this gives {kind_name(value)}", 0)
-        raise self._failed(error, index)
+            raise self._failed(error, int(index)) from None
 
     def _failed(self, error: ExpressionError, index: int) -> StepFailed:
         located = error if error.text else type(error)(error.reason, error.position, self.compiled.text)
@@ -206,7 +210,7 @@ def run_filter(step: Step, inputs: Sequence[Value], state: RunState, services: S
     """Return the elements that meet the condition."""
     items, condition = array_of(step, inputs), _data(step)["condition"]
     elements = ElementEvaluator(step, "condition", condition, state, services, items)
-    selected = [item for index, item in enumerate(items) if elements.matches(index, item)]
+    selected = list(compress(items, elements.values(is_condition=True)))
     return {
         "filtered": selected,
         "input_count": float(len(items)),
@@ -225,7 +229,7 @@ def run_map(step: Step, inputs: Sequence[Value], state: RunState, services: Serv
         results = _column(step, items, data["field"], "expression")
     else:
         elements = ElementEvaluator(step, "expression", data.get("expression"), state, services, items)
-        results = [elements.evaluate(index, item) for index, item in enumerate(items)]
+        results = list(elements.values())
     count = float(len(items))
     return {
         "results": results,
@@ -241,7 +245,10 @@ def _column(step: Step, items: list[Value], field: str, alternative: str) -> lis
     if problem := absent_field_problem(items, [field]):
         text = f"{step.type}: {problem} If it is optional, use the {alternative} {_path_to(field)} ?? null"
         raise StepFailed(text, code="expression", retryable=False)
-    return [_field_of(step, item, field, index) for index, item in enumerate(items)]
+    return [
+        item.get(field) if type(item) is dict else _field_of(step, item, field, index)
+        for index, item in enumerate(items)
+    ]
 
 
 def _path_to(field: str) -> str:
@@ -268,9 +275,9 @@ def run_reduce(step: Step, inputs: Sequence[Value], state: RunState, services: S
     accumulator = start if "initial_value" in data else 0.0
     elements = ElementEvaluator(step, "expression", data["expression"], state, services, items)
     names = elements.scope.names
-    for index, item in enumerate(items):
+    names["accumulator"] = accumulator
+    for accumulator in elements.values():
         names["accumulator"] = accumulator
-        accumulator = elements.evaluate(index, item)
     count = float(len(items))
     return {
         "result": accumulator,
@@ -297,9 +304,9 @@ def run_find(step: Step, inputs: Sequence[Value], state: RunState, services: Ser
     items, data = array_of(step, inputs), _data(step)
     field, condition = _condition_field(data)
     elements = ElementEvaluator(step, field, condition, state, services, items)
-    for index, item in enumerate(items):
-        if elements.matches(index, item):
-            return {"found": item, "condition": condition, "index": float(index)}
+    for index, is_met in enumerate(elements.values(is_condition=True)):
+        if is_met:
+            return {"found": items[index], "condition": condition, "index": float(index)}
     return {"found": None, "not_found": True, "condition": condition, "input_count": float(len(items))}
 
 
@@ -310,8 +317,8 @@ def run_partition(step: Step, inputs: Sequence[Value], state: RunState, services
     elements = ElementEvaluator(step, field, condition, state, services, items)
     passed: list[Value] = []
     others: list[Value] = []
-    for index, item in enumerate(items):
-        (passed if elements.matches(index, item) else others).append(item)
+    for item, is_met in zip(items, elements.values(is_condition=True), strict=True):
+        (passed if is_met else others).append(item)
     return {
         "passed": passed,
         "failed": others,
@@ -328,7 +335,7 @@ def _keys(
     """Return each element's key for sorting, grouping or comparing: `key`, or else `field`, or else the element."""
     if text := _data(step).get("key"):
         elements = ElementEvaluator(step, "key", text, state, services, items)
-        return [elements.evaluate(index, item) for index, item in enumerate(items)]
+        return list(elements.values())
     return _column(step, items, field, "key") if field else items
 
 
@@ -341,7 +348,7 @@ def run_sort(step: Step, inputs: Sequence[Value], state: RunState, services: Ser
     try:
         if not (key and compile_expression(key).is_text):
             check_sort_keys(keys, sort_step_message(key or (_path_to(field) if field else "item")))
-        result = sorted_by(list(zip(keys, items, strict=True)), order)
+        result = sorted_by(keys, items, order)
     except ExpressionError as error:
         raise expression_failure(step, "key" if key else "field" if field else "sort", error) from None
     return {"sorted": result, "count": float(len(items)), "field": field or "", "order": order}
@@ -356,17 +363,15 @@ def run_unique(step: Step, inputs: Sequence[Value], state: RunState, services: S
         check_distinct(keys)
     except ExpressionError as error:
         raise expression_failure(step, "unique", error) from None
-    seen: dict[str, Value] = {}
-    for index, (value, item) in enumerate(zip(keys, items, strict=True)):
-        if value is None and field and field not in item:
+    for index, item in enumerate(items if field and None in keys else ()):
+        if field and field not in item:
             raise StepFailed(
                 f"unique: {describe_element(index, item)} has no field {field!r}; to keep all such rows, use the key "
                 f"{_path_to(field)} ?? [index]",
                 code="expression",
                 retryable=False,
             )
-        seen.setdefault(identity_key(value), item)
-    selected = list(seen.values())
+    selected = distinct_by(keys, items)
     return {
         "unique": selected,
         "input_count": float(len(items)),
@@ -389,9 +394,7 @@ def run_group_by(step: Step, inputs: Sequence[Value], state: RunState, services:
     field = data.get("field") or data.get("key_field")
     if not (field or data.get("key")):
         raise StepFailed("group_by needs a field or a key", code="invalid_data", retryable=False)
-    groups: dict[str, list[Value]] = {}
-    for key, item in zip(_keys(step, field, state, services, items), items, strict=True):
-        groups.setdefault(text_of(key), []).append(item)
+    groups = grouped_by(_keys(step, field, state, services, items), items)
     aggregate, value_field = data.get("aggregate") or "count", data.get("value_field") or ""
     if aggregate != "count" and (problem := absent_field_problem(items, [value_field])):
         raise StepFailed(f"group_by.value_field: {problem}", code="expression", retryable=False)
@@ -436,7 +439,7 @@ def run_flat_map(step: Step, inputs: Sequence[Value], state: RunState, services:
     items, data = array_of(step, inputs), _data(step)
     if data.get("expression"):
         elements = ElementEvaluator(step, "expression", data["expression"], state, services, items)
-        parts = [elements.evaluate(index, item) for index, item in enumerate(items)]
+        parts = list(elements.values())
     elif data.get("field"):
         parts = _column(step, items, data["field"], "expression")
     else:
