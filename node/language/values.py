@@ -282,13 +282,13 @@ def json_form(value: Value, indent: str | None = None) -> str:
     """
     parts: list[str] = []
     _write_json(value, parts.append, indent, "\n" if indent is not None else "")
-    return "".join(parts)
+    return _with_html_escapes("".join(parts))
 
 
 def _write_json(value: Value, write: Any, indent: str | None, newline: str) -> None:
     kind = type(value)
     if kind is str:
-        write(json_string(value))
+        write(_quote_json(value))
     elif kind is float:
         write(json_float(value))
     elif value is None or kind is NilSlice:
@@ -310,7 +310,7 @@ def _write_json(value: Value, write: Any, indent: str | None, newline: str) -> N
     elif kind is MapSlice or kind is StringSlice:
         _write_json_array(value.items, write, indent, newline)
     elif kind is StringPtr:
-        write("null" if value.value is None else json_string(value.value))
+        write("null" if value.value is None else _quote_json(value.value))
     elif kind is Bytes:
         _write_json_object(_bytes_object(value), write, indent, newline)
     else:
@@ -325,7 +325,7 @@ def _write_json_object(items: Mapping[str, Value], write: Any, indent: str | Non
     colon = ": " if indent is not None else ":"
     lead = "{" + inner
     for key in sorted(items):
-        write(lead + json_string(key) + colon)
+        write(f"{lead}{_quote_json(key)}{colon}")
         _write_json(items[key], write, indent, inner)
         lead = "," + inner
     write(newline + "}")
@@ -344,22 +344,12 @@ def _write_json_array(items: list[Value], write: Any, indent: str | None, newlin
     write(newline + "]")
 
 
-_HTML_ESCAPES = {
-    ord("<"): "\\u003c",
-    ord(">"): "\\u003e",
-    ord("&"): "\\u0026",
-    0x2028: "\\u2028",
-    0x2029: "\\u2029",
-}
-_NEEDS_HTML_ESCAPE = re.compile("[<>&\u2028\u2029]")
-
-
-def json_string(text: str) -> str:
-    """Encode a JSON string as Go does, with HTML escapes and with other non-ASCII characters unescaped."""
-    quoted: str = _quote_json(text)
-    if _NEEDS_HTML_ESCAPE.search(quoted):
-        quoted = quoted.translate(_HTML_ESCAPES)
-    return quoted
+def _with_html_escapes(document: str) -> str:
+    """Escape the characters that Go escapes for HTML. In a JSON document, they occur only inside strings."""
+    for character in "<>&\u2028\u2029":
+        if character in document:
+            document = document.replace(character, f"\\u{ord(character):04x}")
+    return document
 
 
 def to_int_if_exact(number: float) -> float | int:

@@ -522,6 +522,9 @@ class ExpressionParser:
         self.take()
         if not items:
             return self.join(lambda _scope: [], "empty")
+        if all(item in self.compositions and self.compositions[item].sign == "text" for item in items):
+            texts = [item(ExpressionScope({})) for item in items]
+            return lambda _scope: texts.copy()
         return lambda scope: [item(scope) for item in items]
 
     def object(self) -> Closure:
