@@ -1,0 +1,217 @@
+"""Measures the CPU time of list functions and list steps on 100,000 rows, and of JavaScript in a loop."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from pathlib import Path
+from time import monotonic, process_time
+from typing import Any, Final
+
+from benchmarks.harness.load_client import post
+from benchmarks.harness.node_under_test import Node, running_nodes
+from benchmarks.harness.tree_meter import TreeMeter
+from benchmarks.wide.row import Row
+from node.language.steps.base import RunState, Services
+from tests.packages.wheel_folders import offline_index, wheels_of
+from tests.unit.language.v2.step_runs import NOW, plan_step
+from thaiyyal import Client
+
+ROWS: Final = 100_000
+ITEMS: Final = 500
+
+type _Table = list[dict[str, Any]]
+type _Work = Callable[[_Table], object]
+
+
+def _table() -> _Table:
+    rng = random.Random(1)
+    rows = [
+        {
+            "id": number,
+            "name": f"name {rng.randrange(ROWS)}",
+            "city": f"city {rng.randrange(100)}",
+            "age": rng.randrange(90),
+            "price": rng.randrange(100_000) / 100,
+            "score": rng.random() if number % 10 else None,
+        }
+        for number in range(ROWS)
+    ]
+    return list(json.loads(json.dumps(rows), parse_int=float))
+
+
+def _grouped(field: str, rows: _Table) -> dict[Any, _Table]:
+    groups: dict[Any, _Table] = {}
+    for row in rows:
+        groups.setdefault(row[field], []).append(row)
+    return groups
+
+
+def _sums(rows: _Table) -> dict[str, float]:
+    return {city: sum(row["price"] for row in group) for city, group in _grouped("city", rows).items()}
+
+
+def _sorted(field: str, rows: _Table) -> _Table:
+    return sorted(rows, key=lambda row: row[field] or 0.0)
+
+
+def _doubled(rows: _Table) -> list[float]:
+    return [row["price"] * 2 for row in rows]
+
+
+def _expensive(rows: _Table) -> _Table:
+    return [row for row in rows if row["price"] > 500]
+
+
+def _total(rows: _Table) -> float:
+    return float(sum(row["price"] for row in rows))
+
+
+def _unique(rows: _Table) -> _Table:
+    return list({row["name"]: row for row in rows}.values())
+
+
+_CITIES: Final = [f"city {number}" for number in range(20)]
+
+# Each case has a name, an expression or the type and data of a step, the same work in Python, and a target.
+_CASES: Final[list[tuple[str, str | tuple[str, dict[str, Any]], _Work, float | None]]] = [
+    ("`sort` by a number", "sort(input, r => r.price)", partial(_sorted, "price"), 5),
+    ("`sort` by a number", ("sort", {"field": "price"}), partial(_sorted, "price"), 5),
+    ("`sort` by a string", ("sort", {"key": "item.name", "order": "desc"}), partial(_sorted, "name"), 5),
+    ("`sort` with nulls", ("sort", {"field": "score"}), partial(_sorted, "score"), 5),
+    ("`groupBy` a string", "groupBy(input, r => r.city)", partial(_grouped, "city"), 5),
+    ("`group_by` a string", ("group_by", {"field": "city"}), partial(_grouped, "city"), 5),
+    ("`group_by` a number", ("group_by", {"field": "age"}), partial(_grouped, "age"), 5),
+    (
+        "`group_by` with sums",
+        ("group_by", {"field": "city", "aggregate": "sum", "value_field": "price"}),
+        _sums,
+        5,
+    ),
+    ("`map`", "map(input, r => r.price * 2)", _doubled, 10),
+    ("`map`", ("map", {"expression": "item.price * 2"}), _doubled, 10),
+    ("`filter`", "filter(input, r => r.price > 500)", _expensive, 10),
+    ("`filter`", ("filter", {"condition": "item.price > 500"}), _expensive, 10),
+    (
+        "`filter` with `in`",
+        f"filter(input, r => r.city in {json.dumps(_CITIES)})",
+        lambda rows: [row for row in rows if row["city"] in _CITIES],
+        None,
+    ),
+    (
+        "`filter` with a function",
+        "filter(input, r => r.name.endsWith('7'))",
+        lambda rows: [row for row in rows if row["name"].endswith("7")],
+        None,
+    ),
+    (
+        "`map` with `round`",
+        "map(input, r => round(r.price * 1.19, 2))",
+        lambda rows: [round(row["price"] * 1.19, 2) for row in rows],
+        None,
+    ),
+    ("`reduce`", "reduce(input, (sum, r) => sum + r.price, 0)", _total, None),
+    ("`reduce`", ("reduce", {"expression": "accumulator + item.price"}), _total, None),
+    ("`max`", "max(map(input, r => r.price))", lambda rows: max(row["price"] for row in rows), None),
+    ("`unique`", ("unique", {"field": "name"}), _unique, None),
+    (
+        "`join` of numbers",
+        "join(map(input, r => r.price), ',')",
+        lambda rows: ",".join([str(row["price"]) for row in rows]),
+        None,
+    ),
+    ("`format` as JSON", ("format", {"output_type": "JSON"}), json.dumps, None),
+    ("`format` as JSON Lines", ("format", {"output_type": "JSONL"}), json.dumps, None),
+]
+
+
+def _step(kind: str, data: dict[str, Any]) -> _Work:
+    planned = plan_step(kind, data)
+    assert planned.step_type is not None
+    run = planned.step_type.run
+    return lambda rows: run(planned.step, [rows], RunState("execution"), Services(now=lambda: NOW))
+
+
+def _shortest_cpu_s(*works: Callable[[], object]) -> list[float]:
+    """Run the functions in turn several times, and return the shortest time of each."""
+    times: list[list[float]] = [[] for _ in works]
+    for _ in range(3):
+        for work, own in zip(works, times, strict=True):
+            started = process_time()
+            work()
+            own.append(process_time() - started)
+    return [min(own) for own in times]
+
+
+def list_rows() -> list[Row]:
+    table, found = _table(), []
+    parts = [table[at : at + ROWS // 10] for at in range(0, ROWS, ROWS // 10)]
+    for case, what, plain, target in _CASES:
+        ours = _step("expression", {"expression": what}) if isinstance(what, str) else _step(*what)
+        # All ten parts are timed, because a single part would stay in the CPU's cache.
+        seconds, plain_s, parts_s = _shortest_cpu_s(
+            partial(ours, table), partial(plain, table), partial(_for_each, ours, parts)
+        )
+        interface = "Expression" if isinstance(what, str) else "Step"
+        found.append(
+            Row(f"{case}, 100,000 rows", interface, seconds, "Python", plain_s, target, parts_s / 10)
+        )
+    return found
+
+
+def _for_each(work: _Work, parts: list[_Table]) -> None:
+    for part in parts:
+        work(part)
+
+
+async def _loop_cpu_s(node: Node, name: str, code: str, count: int) -> float:
+    """Return the time of a loop that runs a script for each of `count` items."""
+    workflow = {
+        "language": 2,
+        "nodes": [
+            {"id": "each", "type": "for_each", "data": {"items": f"{{{{ range({count}) }}}}"}},
+            {"id": "script", "type": "javascript.run", "data": {"code": code}},
+        ],
+        "edges": [{"source": "each", "sourceHandle": "item", "target": "script"}],
+    }
+    process, times = node.processes[0], []
+    await process.json(post("/v1/workflows", json.dumps({"id": name, "workflow": workflow}).encode()))
+    for _ in range(2):
+        started, meter = monotonic(), TreeMeter({"node": node.pids})
+        ended = await process.json(
+            post("/v1/executions", json.dumps({"workflow_id": name, "wait_s": 60}).encode())
+        )
+        assert ended["status"] == "completed", ended
+        times.append(meter.cpu_percent()["node"] / 100 * (monotonic() - started))
+    return times[-1]  # The first run also starts the processes.
+
+
+async def javascript_row() -> Row:
+    with tempfile.TemporaryDirectory() as parent:
+        wheels = await asyncio.to_thread(wheels_of, "javascript", Path(parent))
+        with offline_index(wheels):
+            async with running_nodes(nodes=1, data_parent=None, slots="1", steps=()) as node:
+                async with Client(f"{node.host}:{node.port}") as client:
+                    await client.packages.add(sorted(wheels.iterdir()))
+                code = "return Math.round(input * 119) / 100"
+                seconds = await _loop_cpu_s(node, "loop", code, ITEMS)
+                # A script that sets a global variable needs a new heap for each item.
+                new_heaps_s = await _loop_cpu_s(node, "heaps", f"seen = true; {code}", ITEMS // 5) * 5
+    return Row(
+        "`javascript`, one item of a loop",
+        "Graph",
+        seconds / ITEMS,
+        "With a new heap",
+        new_heaps_s / ITEMS,
+        0.2,
+    )
+
+
+async def rows() -> AsyncIterator[Row]:
+    for row in list_rows():
+        yield row
+    yield await javascript_row()
