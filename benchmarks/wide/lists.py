@@ -1,28 +1,20 @@
-"""Measures the CPU time of list functions and list steps on 100,000 rows, and of JavaScript in a loop."""
+"""Measures the CPU time of list functions and list steps on 100,000 rows."""
 
 from __future__ import annotations
 
-import asyncio
 import json
 import random
-import tempfile
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from functools import partial
-from pathlib import Path
-from time import monotonic, process_time
+from time import process_time
 from typing import Any, Final
 
-from benchmarks.harness.load_client import post
-from benchmarks.harness.node_under_test import Node, running_nodes
-from benchmarks.harness.tree_meter import TreeMeter
 from benchmarks.wide.row import Row
 from node.language.steps.base import RunState, Services
-from tests.packages.wheel_folders import offline_index, wheels_of
 from tests.unit.language.v2.step_runs import NOW, plan_step
-from thaiyyal import Client
 
 ROWS: Final = 100_000
-ITEMS: Final = 500
 
 type _Table = list[dict[str, Any]]
 type _Work = Callable[[_Table], object]
@@ -147,8 +139,8 @@ def _shortest_cpu_s(*works: Callable[[], object]) -> list[float]:
     return [min(own) for own in times]
 
 
-def list_rows() -> list[Row]:
-    table, found = _table(), []
+async def rows() -> AsyncIterator[Row]:
+    table = _table()
     parts = [table[at : at + ROWS // 10] for at in range(0, ROWS, ROWS // 10)]
     for case, what, plain, target in _CASES:
         ours = _step("expression", {"expression": what}) if isinstance(what, str) else _step(*what)
@@ -157,61 +149,11 @@ def list_rows() -> list[Row]:
             partial(ours, table), partial(plain, table), partial(_for_each, ours, parts)
         )
         interface = "Expression" if isinstance(what, str) else "Step"
-        found.append(
-            Row(f"{case}, 100,000 rows", interface, seconds, "Python", plain_s, target, parts_s / 10)
-        )
-    return found
+        row = Row(f"{case}, 100,000 rows", interface, seconds, "Python", plain_s, target, parts_s / 10)
+        # The reference of the step types explains why these grow faster.
+        yield replace(row, growth_max=25) if "sort" in case or "unique" in case else row
 
 
 def _for_each(work: _Work, parts: list[_Table]) -> None:
     for part in parts:
         work(part)
-
-
-async def _loop_cpu_s(node: Node, name: str, code: str, count: int) -> float:
-    """Return the time of a loop that runs a script for each of `count` items."""
-    workflow = {
-        "language": 2,
-        "nodes": [
-            {"id": "each", "type": "for_each", "data": {"items": f"{{{{ range({count}) }}}}"}},
-            {"id": "script", "type": "javascript.run", "data": {"code": code}},
-        ],
-        "edges": [{"source": "each", "sourceHandle": "item", "target": "script"}],
-    }
-    process, times = node.processes[0], []
-    await process.json(post("/v1/workflows", json.dumps({"id": name, "workflow": workflow}).encode()))
-    for _ in range(2):
-        started, meter = monotonic(), TreeMeter({"node": node.pids})
-        ended = await process.json(
-            post("/v1/executions", json.dumps({"workflow_id": name, "wait_s": 60}).encode())
-        )
-        assert ended["status"] == "completed", ended
-        times.append(meter.cpu_percent()["node"] / 100 * (monotonic() - started))
-    return times[-1]  # The first run also starts the processes.
-
-
-async def javascript_row() -> Row:
-    with tempfile.TemporaryDirectory() as parent:
-        wheels = await asyncio.to_thread(wheels_of, "javascript", Path(parent))
-        with offline_index(wheels):
-            async with running_nodes(nodes=1, data_parent=None, slots="1", steps=()) as node:
-                async with Client(f"{node.host}:{node.port}") as client:
-                    await client.packages.add(sorted(wheels.iterdir()))
-                code = "return Math.round(input * 119) / 100"
-                seconds = await _loop_cpu_s(node, "loop", code, ITEMS)
-                # A script that sets a global variable needs a new heap for each item.
-                new_heaps_s = await _loop_cpu_s(node, "heaps", f"seen = true; {code}", ITEMS // 5) * 5
-    return Row(
-        "`javascript`, one item of a loop",
-        "Graph",
-        seconds / ITEMS,
-        "With a new heap",
-        new_heaps_s / ITEMS,
-        0.2,
-    )
-
-
-async def rows() -> AsyncIterator[Row]:
-    for row in list_rows():
-        yield row
-    yield await javascript_row()

@@ -5,10 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from time import perf_counter
-from typing import Final
-
-GROWTH_MAX: Final = 13.0
-"""The factor by which a case may slow down at ten times the size."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +18,7 @@ class Row:
     baseline_s: float
     target: float | None = None  # the highest acceptable `ratio`
     tenth_s: float | None = None
+    growth_max: float = 13.0  # the highest acceptable `growth`
 
     @property
     def ratio(self) -> float:
@@ -33,7 +30,7 @@ class Row:
 
     @property
     def is_met(self) -> bool:
-        return (self.target is None or self.ratio <= self.target) and (self.growth or 0) <= GROWTH_MAX
+        return (self.target is None or self.ratio <= self.target) and (self.growth or 0) <= self.growth_max
 
 
 def shortest_s(work: Callable[[], object], repeats: int = 3) -> float:
