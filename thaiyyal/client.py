@@ -34,7 +34,8 @@ from typing import TYPE_CHECKING, Any
 from thaiyyal._blocking.client import SyncClient
 from thaiyyal._client import sub_apis
 from thaiyyal._client.async_client import Client
-from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
+from thaiyyal._transport.addresses import DEFAULT_ADDRESS
+from thaiyyal._transport.connection import ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields
 from thaiyyal.api.approvals.change_requests import (

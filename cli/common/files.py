@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 import math
-import mimetypes
 import sys
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
+lazy import mimetypes
 
 import click
 

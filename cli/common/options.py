@@ -10,18 +10,18 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import click
-from click.shell_completion import CompletionItem
+lazy from click.shell_completion import CompletionItem
 
 from cli.common import exits
 from cli.common.files import file_value, parse_argument, read_object
 from cli.project.layout import find_project
 from cli.ui.hints import NODE_OPTION_KEY
 from node.language.loading.identifiers import is_identifier
-from node.language.request_times import duration_s
-from thaiyyal._transport.connection import DEFAULT_ADDRESS, normalize_address
+from thaiyyal._transport.addresses import DEFAULT_ADDRESS, normalize_address
 from thaiyyal.api.workflows.names import VersionPin, split_name
-from thaiyyal.errors import ApiError
 from thaiyyal.files import File
+lazy from node.language.request_times import duration_s
+lazy from thaiyyal.errors import ApiError
 
 if TYPE_CHECKING:
     from thaiyyal.client import Client

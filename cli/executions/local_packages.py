@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import tempfile
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,13 +11,14 @@ from difflib import get_close_matches
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+lazy import tempfile
 
 from cli.common import exits
 from cli.project.layout import Project, find_project
 from cli.project.python_files import StepsInvalid, read_file
-from cli.ui.output import strip_control_chars
-from node.features.integrations.sources import bundled
 from node.language.packages.pins import NO_PACKAGES, Packages, custom_step_types_in, declared_pins_in
+lazy from cli.ui.output import strip_control_chars
+lazy from node.features.integrations.sources import bundled
 
 if TYPE_CHECKING:
     from cli.project.steps_package import CodePackage

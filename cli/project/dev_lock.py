@@ -14,7 +14,7 @@ from typing import IO, Any, Final, NoReturn
 
 from cli.common import exits
 from cli.project.layout import Project
-from thaiyyal._transport.connection import normalize_address
+from thaiyyal._transport.addresses import normalize_address
 from thaiyyal.errors import Unreachable
 
 _LOCK_FILE: Final = "dev.lock"

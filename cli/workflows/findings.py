@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.common import exits
-from cli.ui.output import note, one_line
 from node.language.loading.source import WorkflowSource
-from thaiyyal.errors import ApiError
+lazy from cli.ui.output import note, one_line
+lazy from thaiyyal.errors import ApiError
 
 _DEFINITION_PATH: Final = re.compile(r"(?:nodes|edges|policy)\b")
 _PATH_OF_WARNING: Final = re.compile(r"(\w+(?:[.\[][^:]*)?): (.*)", re.DOTALL)

@@ -17,7 +17,8 @@ import aiohttp
 
 from thaiyyal._client.sub_apis import sub_api
 from thaiyyal._generated.client import ClientRequests
-from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
+from thaiyyal._transport.addresses import DEFAULT_ADDRESS
+from thaiyyal._transport.connection import ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.key_addresses import fixed_id

@@ -27,7 +27,7 @@ import aiohttp
 
 from thaiyyal._backoff import backoff_s
 from thaiyyal._transport.aborted_uploads import UploadAbortingResponse
-from thaiyyal._transport.credentials import is_loopback_host
+from thaiyyal._transport.addresses import normalize_address
 from thaiyyal._transport.endpoints import Endpoint, EndpointResolver
 from thaiyyal._transport.failover import FailoverCandidates, RegionFailover, failover_addresses_max
 from thaiyyal._transport.liveness import HostLivenessMonitor
@@ -42,7 +42,6 @@ log = logging.getLogger("thaiyyal.connection")
 
 _PARTITION_WARNING_S: Final = 60.0
 
-DEFAULT_ADDRESS: Final = "http://127.0.0.1:7410"
 # Larger responses are not read. An execution result has at most 64 MiB.
 _response_bytes_max: Final = 256 * 1024 * 1024
 # The longest line of an event stream. A subscription message has up to 32 MiB.
@@ -876,39 +875,6 @@ class AddressSelector:
 def retry_delay_s(failures: int, settings: RetrySettings, chance: float) -> float:
     """Return a full-jitter delay: the fraction `chance` (0 to 1) of the capped exponential backoff."""
     return backoff_s(max(failures, 1) - 1, settings.delay_first_s, settings.delay_max_s) * chance
-
-
-_HOST_PORT: Final = re.compile(r"(\[[^\s/?#@\]]+\]|[^\s:/?#@\\\[\]]+)(?::([0-9]{0,5}))?", re.ASCII)
-
-
-def normalize_address(address: str) -> str:
-    """Convert `host`, `host:port`, a port or a URL to a URL with an explicit port.
-
-    As on nodes, the scheme defaults to HTTPS, or to HTTP for this machine. The port defaults to 7410, but
-    `https://host` is assumed to be a proxy on port 443. A path also indicates a proxy. A bare number is a local port.
-    Anything else raises `ValueError`.
-    """
-    text = address.strip()
-    if re.fullmatch(r"[0-9]+", text, re.ASCII):
-        text = f"127.0.0.1:{text}"
-    scheme, _, rest = text.partition("://") if "://" in text else ("", "", text)
-    authority, _, path = rest.partition("/")
-    path = path.rstrip("/")
-    found = _HOST_PORT.fullmatch(authority)
-    problem = ""
-    if found is None or scheme.lower() not in ("", "http", "https") or re.search(r"[\s?#\\]", path):
-        problem = "use host:port, for example 127.0.0.1:7410"
-    elif path and not (found[2] or scheme.lower() == "https"):
-        problem = f"a URL with a path needs https:// or a port, for example https://{found[1]}/{path}"
-    elif found[2] and not 0 < int(found[2]) < 65536:
-        problem = "the port must be between 1 and 65535"
-    if found is None or problem:
-        shown = re.sub(r"[^/@]*@", "…@", re.split(r"[?#]", address)[0])  # the omitted parts may be secret
-        raise ValueError(f"{shown!r} is not a valid node address; {problem}")
-    host = found[1]
-    port = found[2] or ("443" if scheme.lower() == "https" else "7410")
-    scheme = scheme.lower() or ("http" if is_loopback_host(host) else "https")
-    return f"{scheme}://{host}:{port}" + (f"/{path}" if path else "")
 
 
 class _Repeatable(Exception):

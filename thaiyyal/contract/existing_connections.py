@@ -9,15 +9,15 @@ Each call runs an `http` step or a step of the integration, so the function need
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, NamedTuple, Protocol, TypedDict, Unpack
+lazy import asyncio
+lazy from concurrent.futures import Future
 
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.step_types import NAME_PATTERN, StepFailed, StepTypeError

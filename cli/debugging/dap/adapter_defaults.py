@@ -8,7 +8,7 @@ from difflib import get_close_matches
 
 from cli.debugging.dap.arguments import AttachArguments, LaunchArguments, as_list
 from cli.debugging.dap.editor import DapRequest, DapRequestError, path_of
-from thaiyyal._transport.connection import normalize_address
+from thaiyyal._transport.addresses import normalize_address
 from thaiyyal.client import Client, RetrySettings
 
 

@@ -30,9 +30,12 @@ from cli.common.files import InvalidDocumentFile, read_workflow_file
 from cli.common.options import complete_file_path, json_option, node_option
 from cli.project.layout import find_project
 from cli.ui.hints import with_program_name
-from cli.ui.output import err_console, note, out_console, print_json
 from cli.workflows.findings import SourceFile, format_finding
 from node.language.loading.json_positions import TextPosition
+from node.system.startup import permanent_objects
+lazy from cli.executions.local_run import load_user_types
+lazy from cli.ui.output import err_console, note, out_console, print_json
+lazy from node.features.integrations.sources import bundled
 
 if TYPE_CHECKING:
     from cli.executions.local_packages import LocalPackages
@@ -147,13 +150,13 @@ def _local_validator(
     modules: tuple[str, ...], provided: LocalPackages | None = None
 ) -> Callable[[str], Mapping[str, Any]]:
     """Return a function that validates a workflow in this process, and responds in the same format as a node."""
-    from cli.executions.local_packages import LocalPackages, unavailable_pin_message
-    from cli.executions.local_run import load_user_types
-    from node.coordinator.payload_validation import check_payload
-    from node.features.integrations.sources import bundled
-    from node.language.packages.pins import PACKAGE_STEP_HINT
+    with permanent_objects():
+        from cli.executions.local_packages import LocalPackages, unavailable_pin_message
+        from node.coordinator.payload_validation import check_payload
+        from node.language.packages.pins import PACKAGE_STEP_HINT
 
-    user_types, packages = load_user_types(modules), provided or LocalPackages(find_project())
+    user_types = load_user_types(modules) if modules else {}
+    packages = provided or LocalPackages(find_project())
 
     def explained(payload: str, problem: Problem) -> dict[str, Any]:
         if unavailable := unavailable_pin_message(payload, problem.path):
@@ -205,7 +208,7 @@ def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
             report.get("runs")
         ]
         name = f" {report['workflow_id']} is" if "workflow_id" in report else ""
-        out_console().print(f"{report['file']}:{name} valid, {count} step{'' if count == 1 else 's'}{runs}")
+        click.echo(f"{report['file']}:{name} valid, {count} step{'' if count == 1 else 's'}{runs}")
     for name in report.get("integrations", ()):
         advice = with_program_name(f"thaiyyal-node integrations add {name}")
         out_console().print(

@@ -10,7 +10,6 @@ and has no side effects except on `state`.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import inspect
 import random
@@ -18,6 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Protocol
+lazy import asyncio
 
 from node.language import codec
 from node.language.durations import parse_duration
@@ -293,6 +293,11 @@ def _no_clock() -> datetime:
     raise StepFailed("this process gave the workflow library no clock", code="no_clock")
 
 
+async def _sleep(seconds: float) -> None:
+    """Sleep on the event loop. Unlike `asyncio.sleep` as a default, this lets validation run without asyncio."""
+    await asyncio.sleep(seconds)
+
+
 @dataclass(frozen=True, slots=True)
 class Services:
     """The services that a process provides to step functions. By default, there is no clock and no network."""
@@ -304,7 +309,7 @@ class Services:
     step_types: Mapping[str, StepType] = field(default_factory=dict)
     timezone: Any = UTC  # used by language version 1 to format times
     http_clients: Mapping[str, NamedClient] = field(default_factory=dict)  # by name (language version 2)
-    sleep: Callable[[float], Awaitable[None]] = asyncio.sleep  # seconds
+    sleep: Callable[[float], Awaitable[None]] = _sleep  # seconds
     # strings or objects for the running steps; None if unavailable
     secrets: Mapping[str, Any] | None = field(default=None, repr=False)
     ask_secret: Callable[[str, str], Awaitable[Any]] | None = None

@@ -21,7 +21,8 @@ from tests.support.nodes.api_server import DEAD, FAIL, HOLD, Served, closed_addr
 from tests.support.nodes.embedded_node import Tenant
 from tests.transcripts import transcribed
 from tests.waiting import until
-from thaiyyal._transport.connection import normalize_address, retry_delay_s
+from thaiyyal._transport.addresses import normalize_address
+from thaiyyal._transport.connection import retry_delay_s
 from thaiyyal.client import (
     ApiError,
     Client,

@@ -97,3 +97,13 @@ def test_help_and_completion_load_no_command() -> None:
     assert completed.stderr == "\n"
     assert run(ROOT, "cluster", "--help").stderr == "cli.cluster.commands.cluster\n"
     assert run(ROOT, "kv", "--help").stderr == "cli.kv.commands.kv\n"
+
+
+def test_validating_a_file_loads_neither_the_client_nor_the_engine(tmp_path: Path) -> None:
+    file = tmp_path / "small.json"
+    file.write_text('{"language": 2, "nodes": [{"id": "a", "type": "set", "data": {"values": {"a": 1}}}]}')
+    program = PROGRAM.replace(' if ".commands." in name', "")
+    command = [sys.executable, "-c", program, "validate", str(file)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert "node.language.plan" in (modules := set(done.stderr.split()))
+    assert not modules & {"aiohttp", "asyncio", "rich", "thaiyyal.client", "node.coordinator.state"}
