@@ -90,10 +90,10 @@ class Catalog:
                 fail(str(error))
         problems: list[str] = []
         if self._project is not None:
-            folder = read_folder(self._project.workflows, {})
+            folder = read_folder(self._project.workflows, {}, only=workflow_id)
             if workflow_id in folder.files:
                 return self._added.setdefault(workflow_id, folder.files[workflow_id].source.value)
-            problems = folder.problems
+            problems = read_folder(self._project.workflows, {}).problems
         text = (
             f"there is no workflow {workflow_id!r}. Import its function, or call workflows.add() with its file. "
             f"To mock a child workflow, call workflows.mock({workflow_id!r}, RESULT)"

@@ -6,7 +6,6 @@ import json
 import os
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from difflib import get_close_matches
 from functools import cached_property
 from pathlib import Path
@@ -37,7 +36,6 @@ class LocalPackages:
         """Return the workflows of a Python file by ID. This object then provides that file's package."""
         from cli.project.code_workflows import add_code_workflows
         from cli.project.scripts import script_packages
-        from cli.workflows.diff_and_merge import with_packages
         from cli.workflows.folder_files import WorkflowFolder
 
         folder, self._project = WorkflowFolder(path.parent), find_project(path)
@@ -51,10 +49,7 @@ class LocalPackages:
             found = {id: file for id, file in folder.files.items() if file.path.samefile(path)}
             if folder.problems or not found:
                 raise StepsInvalid(*folder.problems or [f"{path}: this file declares no workflow"])
-        return {
-            id: replace(file, tree=with_packages(file.tree, {file.package: _PROJECT_VERSION}))
-            for id, file in found.items()
-        }
+        return {id: file.with_packages({file.package: _PROJECT_VERSION}) for id, file in found.items()}
 
     def descriptions_for(self, workflow: str, loaded: Collection[str]) -> Packages:
         """Return the packages to load a workflow with. `loaded` names the step types from `--load`.

@@ -10,6 +10,7 @@ from cli.project.python_files import StepsInvalid
 from cli.project.steps_package import CodePackage, describe
 from cli.workflows.definition_files import normalized_tree
 from cli.workflows.folder_files import WorkflowFile, WorkflowFolder
+from cli.workflows.workflow_tree import WorkflowTree
 from node.language.loading.source import WorkflowSource
 
 
@@ -40,4 +41,6 @@ def add_code_workflows(folder: WorkflowFolder, packages: Sequence[CodePackage], 
             text = json.dumps(workflow.definition)
             tree = normalized_tree(str(path), with_node_labels(text, on) if on else text)
             source, own = WorkflowSource(text, text, workflow.definition), frozenset(described.runnable)
-            folder.files[id] = WorkflowFile(path, source, tree, {}, b"", code.package, own, places=places)
+            folder.files[id] = WorkflowFile(
+                path, source, WorkflowTree(tree), {}, b"", code.package, own, places=places
+            )

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -83,11 +84,13 @@ def find_project(start: Path | None = None) -> Project | None:
     return None
 
 
-def source_files(folder: Path, report: Callable[[str], None] = lambda problem: None) -> list[Path]:
+def source_files(
+    folder: Path, report: Callable[[str], None] = lambda problem: None, *, ending: str = ""
+) -> list[Path]:
     """Return the files below `folder`, sorted, without hidden files, caches and editors' swap and backup files.
 
     Symlinks are followed. `report` gets a message for each broken symlink and each folder that cannot be read,
-    because their files would otherwise look deleted.
+    because their files would otherwise look deleted. With `ending`, only names that end with it are listed.
     """
 
     def report_error(error: OSError) -> None:
@@ -99,12 +102,21 @@ def source_files(folder: Path, report: Callable[[str], None] = lambda problem: N
         folders[:] = [
             name for name in folders if is_source(name) and not _is_cycle(folder, Path(parent, name))
         ]
-        for path in (Path(parent, name) for name in sorted(names) if is_source(name)):
-            if not path.suffix and os.path.islink(path) and not os.path.exists(path):
+        names[:] = sorted(name for name in names if name.endswith(ending) and is_source(name))
+        for name in [
+            name for name in names if "." not in name
+        ]:  # Other files are reported when they are read.
+            if os.path.islink(path := Path(parent, name)) and not os.path.exists(path):
                 report(f"{path}: the target of this symlink does not exist")
-            else:  # A broken symlink to a file is reported when it is read.
-                found.append(path)
-    return sorted(found)
+                names.remove(name)
+        found.append((parent, tuple(names)))
+    return list(_sorted_paths(tuple(found)))
+
+
+@lru_cache(maxsize=16)
+def _sorted_paths(listing: tuple[tuple[str, tuple[str, ...]], ...]) -> list[Path]:
+    """Convert folders and their file names to paths, which takes far longer than listing them."""
+    return sorted(Path(parent, name) for parent, names in listing for name in names)
 
 
 def document_files(folder: Path, report: Callable[[str], None]) -> list[Path]:
@@ -117,7 +129,7 @@ def document_files(folder: Path, report: Callable[[str], None]) -> list[Path]:
 def report_wrong_endings(paths: list[Path], report: Callable[[str], None]) -> None:
     """Report the files that look like JSON or YAML documents, but would not be read."""
     for path in paths:
-        if path.name.lower().endswith(_WRONG_ENDINGS):
+        if str(path).lower().endswith(_WRONG_ENDINGS):
             report(f"{path}: only .json, .yaml and .yml files are read here")
 
 

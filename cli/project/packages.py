@@ -62,6 +62,7 @@ class ProjectPackages(WorkflowValidator):
         self._descriptions: dict[str, PackageDescription] = {}  # a cache for stored packages, by pin
         self._reused: dict[str, str] = {}  # the stored version that has the files' code, by package name
         self._code: dict[str, PackageDescription] = {}  # the packages of the code workflows, by name
+        self._last_check: tuple[Tree, CheckReport | None] | None = None
 
     async def plan(self, owned: Collection[str] = ()) -> None:
         """Plan the packages, and pin the current version of the code in the workflows.
@@ -90,7 +91,7 @@ class ProjectPackages(WorkflowValidator):
         for id, file in files.workflows.files.items():
             if file.package in self._code:
                 versions = versions_of([self._code[file.package].pin])
-                files.workflows.files[id] = replace(file, tree=with_packages(file.tree, versions))
+                files.workflows.files[id] = file.with_packages(versions)
                 continue
             if file.package or (
                 (files.has_invalid_steps or not files.config.name)
@@ -119,7 +120,7 @@ class ProjectPackages(WorkflowValidator):
             with suppress(ApiError):  # The same applies to a workflow that is not registered yet.
                 live = await self.client.get_workflow(id)
                 if live.packages.get(file.package) == self._reused[file.package]:
-                    workflows[id] = replace(file, tree=payload_tree(live.payload))
+                    workflows[id] = file.with_tree(payload_tree(live.payload))
         self.notes.append(
             "some nodes still run the last release: run this command again after the upgrade, to register the "
             "workflow functions with this release's checks"
@@ -174,7 +175,7 @@ class ProjectPackages(WorkflowValidator):
 
     def _step_types(self, file: WorkflowFile) -> set[str]:
         """Return the custom step types of a workflow, except those that its own code declares."""
-        return custom_step_types_in(file.tree) - file.own_step_types
+        return file.definition.derive(custom_step_types_in) - file.own_step_types
 
     def _provider(self, kind: Kind, name: str) -> Package | PackageDescription | None:
         """Return the newest package that has this name. Other versions of the project's steps do not count."""
@@ -321,7 +322,7 @@ class ProjectPackages(WorkflowValidator):
         is_used = any(name in each.steps for name in self._step_types(file) for each in own)
         if file.signed or not self._own_version or not is_used or not isinstance(declared, dict):
             return file
-        return replace(file, tree=with_packages(file.tree, declared | {self._own_name: self._own_version}))
+        return file.with_packages(declared | {self._own_name: self._own_version})
 
     async def _upload(
         self, kind: str, steps: CodePackage, version: str, previous: Package | None
@@ -370,6 +371,12 @@ class ProjectPackages(WorkflowValidator):
 
     async def _check_locally(self, tree: Tree) -> CheckReport | None:
         """Validate a workflow that needs a planned package, which the cluster cannot do yet. Otherwise return None."""
+        # A changed workflow is checked twice in a row: for its package versions, and for its problems.
+        if self._last_check is None or self._last_check[0] is not tree:
+            self._last_check = tree, await self._check_with_planned_packages(tree)
+        return self._last_check[1]
+
+    async def _check_with_planned_packages(self, tree: Tree) -> CheckReport | None:
         declared = tree["packages"] if isinstance(tree.get("packages"), dict) else {}
         own = [each for name, each in self._code.items() if name in declared]
         used = custom_step_types_in(tree).difference(*(each.runnable for each in own))

@@ -97,7 +97,9 @@ class _ProjectPlanner:
         for item in plan.workflows:
             if item.file is not None:
                 item.needs = packages.titles_for_workflow(item.file)
-                item.needs.update(f"connection {name}" for name in _connections_in(item.file.tree))
+                item.needs.update(
+                    f"connection {name}" for name in item.file.definition.derive(_connections_in)
+                )
         await self._warn_about_connections()
         if is_project:
             await self._plan_schedules(options)
@@ -151,10 +153,7 @@ class _ProjectPlanner:
                 for name in secret_names(schedule.content.definition.body.when)
             ]
         for file in files.workflows.files.values():
-            templates = _TEMPLATE.findall(as_json(file.tree))
-            uses += [
-                (name, str(file.path), True) for name in _SECRET_IN_TEMPLATE.findall(" ".join(templates))
-            ]
+            uses += [(name, str(file.path), True) for name in file.definition.derive(_secrets_in)]
         for code in [files.steps] if files.steps else files.scripts:
             for path, content in code.files.items():
                 names = _SECRET_IN_PYTHON.findall(content) if path.endswith(".py") else ()
@@ -660,8 +659,12 @@ def _by_closure(calendar: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in calendar.items() if key != "closed"} | closed
 
 
-def _connections_in(tree: Tree) -> Iterator[str]:
-    for part in walk_policy_json(tree):
-        for key in ("connection", "client") if isinstance(part, dict) else ():
-            if isinstance(name := part.get(key), str):
-                yield name
+def _secrets_in(tree: Tree) -> list[str]:
+    return _SECRET_IN_TEMPLATE.findall(" ".join(_TEMPLATE.findall(as_json(tree))))
+
+
+def _connections_in(tree: Tree) -> list[str]:
+    objects = (part for part in walk_policy_json(tree) if isinstance(part, dict))
+    return [
+        name for part in objects for key in ("connection", "client") if isinstance(name := part.get(key), str)
+    ]

@@ -9,18 +9,17 @@ from functools import partial
 from pathlib import Path
 
 from cli.common import exits
-from cli.common.files import read_text
 from cli.project.data_files import DataFiles
 from cli.project.data_rules import FOREIGN, IGNORE_FILE, LISTED, SECRET
 from cli.project.layout import Project, report_wrong_endings, source_files
 from cli.project.python_files import SourceFiles, StepsInvalid, declares_workflows
 from cli.workflows.definition_files import form_of, is_workflow
-from node.language.loading.source import SourceInvalid, read_source
+from cli.workflows.parsed_files import parse_file
 
 
 def workflow_modules(project: Project) -> list[Path]:
     """Return the Python files in workflows/ that declare workflows. Raises `StepsInvalid`."""
-    return list(filter(declares_workflows, source_files(project.workflows)))
+    return list(filter(declares_workflows, source_files(project.workflows, ending=".py")))
 
 
 def project_sources(project: Project, workflows: list[Path]) -> SourceFiles:
@@ -66,7 +65,8 @@ def workflow_folder_files(folder: Path, report: Callable[[str], None] = lambda p
         name = f"workflows/{path.relative_to(folder).as_posix()}"
         return name in used and path.suffix != ".py" and not _is_workflow_file(path, if_invalid=False)
 
-    paths = [path for path in paths if not is_data(path)]
+    if used:
+        paths = [path for path in paths if not is_data(path)]
     report_wrong_endings(paths, report)
     return paths
 
@@ -83,8 +83,8 @@ def _is_workflow_file(path: Path, *, if_invalid: bool) -> bool:
     if not form_of(path):
         return False
     try:
-        value = read_source(read_text(str(path)), form_of(path)).value
-    except SourceInvalid, exits.Stop:
+        value = parse_file(path).source.value
+    except exits.Stop:
         return if_invalid
     if not isinstance(value, dict):
         return if_invalid and value is None

@@ -14,6 +14,7 @@ from cli.project.plan import plan_project
 from cli.ui.output import one_line
 from cli.workflows.folder_apply import PlanApplier
 from cli.workflows.folder_plan import FolderSyncOptions, PlanItem, ResourceItem, describe_missing_secret
+from cli.workflows.registered_definitions import RegisteredDefinitions
 from thaiyyal.client import ApiError, Client
 
 
@@ -23,19 +24,29 @@ class ProblemLine(str):
     __slots__ = ()
 
 
-async def sync_project(client: Client, project: Project) -> list[str]:
+async def sync_project(
+    client: Client, project: Project, registered: RegisteredDefinitions | None = None
+) -> list[str]:
     """Apply everything that is valid, and return the lines to print: first the changes, and then the problems.
 
     The last good version of an invalid file stays in effect. Nothing is deleted, except old versions of the steps.
+    Pass the same `registered` each time, so that unchanged definitions are not downloaded again.
     Raises `ClientError` if the node cannot be used.
     """
-    return await sync_files(client, await asyncio.to_thread(_read, project))
+    return await sync_files(client, await asyncio.to_thread(_read, project), registered)
 
 
-async def sync_files(client: Client, files: ProjectFiles) -> list[str]:
+async def sync_files(
+    client: Client, files: ProjectFiles, registered: RegisteredDefinitions | None = None
+) -> list[str]:
     """Apply files that have been read, as `sync_project` does."""
     options = FolderSyncOptions(
-        hold=False, prune=False, is_dev=True, project=files.config.identity, takes_ownership=True
+        hold=False,
+        prune=False,
+        is_dev=True,
+        project=files.config.identity,
+        takes_ownership=True,
+        registered=registered,
     )
     plan = await plan_project(client, files, options)
     changes: list[str] = []

@@ -27,7 +27,9 @@ from cli.server.dev_options import Values, project_values
 from cli.ui.hints import with_program_name
 from cli.ui.output import abbreviate_list, note, out_console, strip_control_chars
 from cli.workflows.definition_files import form_of
-from cli.workflows.folder_files import declared_id, id_of, source_in
+from cli.workflows.folder_files import declared_id, id_of
+from cli.workflows.parsed_files import parse_file
+from cli.workflows.registered_definitions import RegisteredDefinitions
 from thaiyyal._transport.credentials import find_local_access
 from thaiyyal.client import Client, ClientError
 
@@ -67,6 +69,7 @@ class FileWatcher(ABC):
     def __init__(self, client: Client, report: Callable[[str], None]) -> None:
         self._client = client
         self._report = report
+        self._registered = RegisteredDefinitions()
         self._code_files = self._find_code_files([])
         self._synced = self._scanned = self._scan()
         self._errors: list[str] = []
@@ -162,11 +165,11 @@ class ProjectWatcher(FileWatcher):
         """Prepare to watch. `settings` is the `[dev]` table that the node started with."""
         self._project = project
         super().__init__(client, report)
-        self._removals = self._find_removals({})
+        self._removals = self._find_removals({}, {})
         self._settings = settings
 
     async def _apply(self) -> list[str]:
-        return await sync_project(self._client, self._project)
+        return await sync_project(self._client, self._project, self._registered)
 
     def _paths(self) -> Iterable[Path]:
         project = self._project
@@ -180,7 +183,7 @@ class ProjectWatcher(FileWatcher):
     def _note_changes(self, before: _FileStates) -> None:
         super()._note_changes(before)
         project = self._project
-        removals, self._removals = self._removals, self._find_removals(self._removals)
+        removals, self._removals = self._removals, self._find_removals(self._removals, before)
         for path, command in removals.items():
             if path not in self._synced and command not in self._removals.values():
                 self._report(
@@ -189,17 +192,30 @@ class ProjectWatcher(FileWatcher):
         if before.get(project.config) != self._synced.get(project.config):
             self._check_settings()
 
-    def _find_removals(self, previous: dict[Path, str]) -> dict[Path, str]:
-        """Return the command that removes each file's resource. A workflow that cannot be parsed retains its ID."""
+    def _find_removals(self, previous: dict[Path, str], before: _FileStates) -> dict[Path, str]:
+        """Return the command that removes each file's resource. A workflow that cannot be parsed retains its ID.
+
+        `previous` is the result for the files as they were `before`.
+        """
         removals, project = {}, self._project
-        inside = (path for path in self._synced if path.is_relative_to(project.root))
+        workflows = dict.fromkeys(workflow_folder_files(project.workflows))
+        inside = (
+            path for path in self._synced if path not in workflows and path.is_relative_to(project.root)
+        )
         others = (path for path in inside if not path.is_relative_to(project.workflows))
-        for path in filter(form_of, (*workflow_folder_files(project.workflows), *others)):
+        for path in (*workflows, *others):
+            if path in previous and before.get(path) == self._synced.get(path):
+                removals[path] = previous[path]
+                continue
+            if not form_of(path):
+                continue
             folder = path.relative_to(project.root).parts[0]
             if removal := _REMOVALS.get(folder):
                 try:
                     name = (
-                        (declared_id(source_in(path)) or id_of(path)) if folder == "workflows" else path.stem
+                        (declared_id(parse_file(path).source) or id_of(path))
+                        if folder == "workflows"
+                        else path.stem
                     )
                     removals[path] = removal.format(name=shlex.quote(name))
                 except exits.Stop:
@@ -227,7 +243,9 @@ class ScriptWatcher(FileWatcher):
         super().__init__(client, report)
 
     async def _apply(self) -> list[str]:
-        return await sync_files(self._client, await asyncio.to_thread(read_scripts, self._given, {}))
+        return await sync_files(
+            self._client, await asyncio.to_thread(read_scripts, self._given, {}), self._registered
+        )
 
     def _paths(self) -> Iterable[Path]:
         return [each for path in self._given for each in (path, *path.glob("[!.]*.py"))]

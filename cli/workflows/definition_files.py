@@ -6,6 +6,7 @@ import codecs
 import os
 import shutil
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +24,7 @@ _depth_max: Final = 100
 """The nesting limit, which matches the node's. Trees are walked recursively."""
 
 
+@lru_cache(maxsize=4096)  # `dev` and the pytest fixture ask about every file of a project repeatedly.
 def form_of(path: str | Path) -> SourceFormat | None:
     """Return the format that a file's extension indicates, if any."""
     return FORMS.get(Path(path).suffix.lower())

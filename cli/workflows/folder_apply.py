@@ -18,7 +18,6 @@ from cli.workflows.folder_plan import (
     SyncPlan,
 )
 from node.language.versions.calls import find_sub_workflow_calls
-from node.language.versions.layout import as_json
 from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.client import ApiError, ApprovalRequired, Client, Workflow
 
@@ -124,7 +123,7 @@ class PlanApplier:
         file, seen = item.file, item.registered
         assert file is not None
         version = await self._client.register_workflow(
-            file.signed or as_json(file.tree),
+            file.signed or file.definition.json,
             workflow_id=item.id,
             name=seen.name if seen else item.id,
             description=seen.description if seen else "",

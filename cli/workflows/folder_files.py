@@ -11,7 +11,8 @@ import os
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -19,14 +20,16 @@ from urllib.parse import unquote
 
 from cli.access.signing_keys import read_key_or_signature
 from cli.common import exits
-from cli.common.files import InvalidDocumentFile, checked_source, file_bytes_max, read_bytes, read_text
+from cli.common.files import InvalidDocumentFile, checked_source, file_bytes_max, read_bytes
 from cli.common.node_labels import with_node_labels
 from cli.project.layout import find_project
 from cli.project.project_sources import workflow_folder_files
 from cli.ui.output import one_line
 from cli.workflows.definition_files import check_workflow, form_of, is_workflow, normalized_tree
 from cli.workflows.findings import SourceFile
-from node.language.loading.source import SourceInvalid, WorkflowSource, read_source
+from cli.workflows.parsed_files import ParsedFile, parse_file
+from cli.workflows.workflow_tree import WorkflowTree
+from node.language.loading.source import WorkflowSource
 from node.language.versions.difference import Tree
 from thaiyyal.api.access.signing import reject_private_key, signature_text
 
@@ -40,17 +43,27 @@ _subfolders_max: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class WorkflowFile(SourceFile):
-    """A workflow file. `tree` is the definition to register, and `signed` is its exact bytes if it has signatures.
+    """A workflow file. `definition` is what is registered, and `signed` is its exact bytes if it has signatures.
 
     For a workflow function, `path` is its Python file, and `package` is the name of the package with its code,
     which provides `own_step_types`.
     """
 
-    tree: Tree
+    definition: WorkflowTree
     signatures: Mapping[str, str]
     signed: bytes
     package: str = ""
     own_step_types: frozenset[str] = frozenset()
+
+    @property
+    def tree(self) -> Tree:
+        return self.definition.tree
+
+    def with_tree(self, tree: Tree) -> WorkflowFile:
+        return replace(self, definition=WorkflowTree(tree))
+
+    def with_packages(self, versions: Tree) -> WorkflowFile:
+        return replace(self, definition=self.definition.with_packages(versions))
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,16 +82,19 @@ class WorkflowFolder:
     ids: dict[Path, str] = field(default_factory=dict)
 
 
-def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
-    """Read a folder, and add the node labels `on` to each definition."""
+def read_folder(path: Path, on: dict[str, str], *, only: str | None = None) -> WorkflowFolder:
+    """Read a folder, and add the node labels `on` to each definition. `only` skips the workflows with other IDs."""
     folder, in_project = WorkflowFolder(path), is_project_workflows(path)
     names = workflow_folder_files(path, folder.problems.append) if in_project else list_folder_files(path)
-    signatures = [each for each in names if each.suffix.lower() == ".sig"]
+    signatures = [name for name in map(str, names) if name.lower().endswith(".sig")]
     for each in filter(form_of, names):
         id = id_of(each)
         try:
-            source = source_in(each)
+            parsed = parse_file(each)
+            source = parsed.source
             id = folder.ids[each] = (in_project and declared_id(source)) or id
+            if only is not None and id != only:
+                continue
             if not in_project and not is_workflow(source.value):
                 folder.others[id] = each
             elif id in folder.files:
@@ -87,8 +103,8 @@ def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
                 )
                 folder.invalid.add(id)
             else:
-                signature_paths = [str(sig) for sig in signatures if str(sig).startswith(f"{each}.")]
-                folder.files[id] = _file(each, id, source, on, signature_paths)
+                signature_paths = [sig for sig in signatures if sig.startswith(f"{each}.")]
+                folder.files[id] = _file(each, id, parsed, on, signature_paths)
         except exits.Stop as error:
             folder.problems.append(error.message)
             folder.invalid.add(id)
@@ -139,14 +155,7 @@ def unread_files(folder: Path) -> dict[str, Path]:
     return found
 
 
-def source_in(path: Path) -> WorkflowSource:
-    """Parse a JSON or YAML file with any content. Raises `Stop` if it is invalid."""
-    try:
-        return read_source(read_text(str(path)), form_of(path))
-    except SourceInvalid as error:
-        raise InvalidDocumentFile(str(path), error.message, error.position) from None
-
-
+@lru_cache(maxsize=4096)
 def id_of(path: Path) -> str:
     """Return the workflow id that a file name encodes."""
     return unquote(path.stem)
@@ -165,9 +174,9 @@ def file_names(ids: Collection[str], existing_ids: Iterable[str]) -> dict[str, s
 
 
 def _file(
-    path: Path, id: str, source: WorkflowSource, on: dict[str, str], signature_paths: list[str]
+    path: Path, id: str, parsed: ParsedFile, on: dict[str, str], signature_paths: list[str]
 ) -> WorkflowFile:
-    name = str(path)
+    name, source = str(path), parsed.source
     if not _ID.fullmatch(id) or id in (".", ".."):
         rule = "an ID has 1 to 200 of the characters A-Z a-z 0-9 - . _ ~ :"
         if id != id_of(path):
@@ -175,18 +184,20 @@ def _file(
         raise InvalidDocumentFile(
             name, f"rename the file, because its name is the workflow's ID, and {rule}", None
         )
-    check_workflow(name, checked_source(name, source))
-    own = normalized_tree(name, source.json)
-    tree = normalized_tree(name, with_node_labels(source.json, on)) if on else own
+    if parsed.definition is None:
+        check_workflow(name, checked_source(name, source))
+        parsed.definition = WorkflowTree(normalized_tree(name, source.json))
+    own = parsed.definition
+    labelled = WorkflowTree(normalized_tree(name, with_node_labels(source.json, on))) if on else own
     if not signature_paths:
-        return WorkflowFile(path, source, tree, {}, b"")
-    if tree != own:
+        return WorkflowFile(path, source, labelled, {}, b"")
+    if labelled.tree != own.tree:
         raise InvalidDocumentFile(
             name,
             "--on would invalidate the signature; set policy.labels in the file, and sign it again",
             None,
         )
-    if own.get("workflow_id") != id:
+    if own.tree.get("workflow_id") != id:
         raise InvalidDocumentFile(
             name, f"the file is signed, so its workflow_id must match its name: {id}", None
         )

@@ -8,11 +8,13 @@ from contextlib import suppress
 
 from cli.workflows.folder_files import WorkflowFile
 from node.authorization.caller import DEFAULT_TENANT
+from node.language.versions.difference import Tree
 from node.language.versions.layout import as_json
 from node.values.key_collisions import (
     CONCURRENCY,
     SCOPE_MISSING,
     KeyPattern,
+    KeyUse,
     collision_message,
     key_pattern,
     key_uses_in,
@@ -25,7 +27,7 @@ class FolderKeys:
 
     def __init__(self, files: Mapping[str, WorkflowFile]) -> None:
         self._users: dict[KeyPattern | None, set[str]] = {}
-        self._keys = {id: list(key_uses_in(json.loads(as_json(file.tree)))) for id, file in files.items()}
+        self._keys = {id: file.definition.derive(_keys_in) for id, file in files.items()}
         for id, keys in self._keys.items():
             for key in keys:
                 if key.kind == CONCURRENCY and key.scope != "workflow":
@@ -36,7 +38,7 @@ class FolderKeys:
         """Return the formatted problems of keys that need a scope, and of data classes that the tenant lacks."""
         unscoped = [key for key in self._keys[id] if not key.scope]
         found: dict[str, str] = {}
-        text = as_json(file.tree)
+        text = file.definition.json
         if unscoped or '"class"' in text:
             with suppress(ApiError):  # Nodes of 0.23.0 do not know `id`.
                 report = await client.validate(text, workflow_id=id)
@@ -50,3 +52,7 @@ class FolderKeys:
             if others := self._users.get(pattern, set()) - {id}:
                 found[key.path] = collision_message(list(others))
         return [file.describe(path, message) for path, message in found.items()]
+
+
+def _keys_in(tree: Tree) -> list[KeyUse]:
+    return list(key_uses_in(json.loads(as_json(tree))))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, Final, Literal, NamedTuple
 
@@ -22,6 +22,8 @@ from cli.workflows.folder_files import (
     unread_files,
 )
 from cli.workflows.folder_keys import FolderKeys
+from cli.workflows.registered_definitions import RegisteredDefinitions
+from cli.workflows.workflow_tree import WorkflowTree
 from node.language.versions.calls import (
     describe_breakage,
     find_sub_workflow_calls,
@@ -66,6 +68,7 @@ class FolderSyncOptions(NamedTuple):
     )
     project: ProjectIdentity | None = None  # Files without a project own nothing.
     takes_ownership: bool = False
+    registered: RegisteredDefinitions | None = None  # the definitions that earlier plans have downloaded
 
 
 @dataclass(slots=True)
@@ -198,7 +201,7 @@ class WorkflowValidator:
     async def findings(self, file: WorkflowFile) -> tuple[list[str], list[str]]:
         """Return the formatted problems of a file, and its warnings as `PATH: message`."""
         try:
-            response = await self.client.validate(as_json(file.tree))
+            response = await self.client.validate(file.definition.json)
         except ApiError as refusal:
             if refusal.status not in (400, 413, 422):
                 raise
@@ -248,7 +251,8 @@ async def plan_valid_workflows(
         for id in sorted({*registered, *folder.files} - folder.invalid)
     ]
     without_file = {item.id.lower(): item for item in items if item.file is None}
-    keys = FolderKeys(folder.files)
+    keys, definitions = FolderKeys(folder.files), options.registered or RegisteredDefinitions()
+    definitions.retain(folder.files)
     for item in items:
         if item.file is None:
             item.state, item.action = "no_file", "delete" if options.prune and item.is_own else "none"
@@ -256,7 +260,8 @@ async def plan_valid_workflows(
         if item.registered is None:
             _plan_new(item, item.file, without_file, options)
         else:
-            await _compare(validator, item, item.file, options)
+            item.registered, definition = await definitions.get(client, item.registered)
+            await _compare(validator, item, item.file, definition, options)
         if item.action == "none":
             continue
         problems, warnings = await validator.findings(item.file)
@@ -323,18 +328,22 @@ def _id_mismatch(item: FolderSyncItem, file: WorkflowFile) -> list[str]:
 
 
 async def _compare(
-    validator: WorkflowValidator, item: FolderSyncItem, file: WorkflowFile, options: FolderSyncOptions
+    validator: WorkflowValidator,
+    item: FolderSyncItem,
+    file: WorkflowFile,
+    registered: WorkflowTree,
+    options: FolderSyncOptions,
 ) -> None:
-    client = validator.client
-    current = item.registered = await client.get_workflow(item.id)
-    item.tree = payload_tree(current.payload)
-    if as_json(item.tree) != as_json(file.tree):
-        file = replace(file, tree=await validator.with_packages(file.tree))
-    item.changes = diff_definitions(item.tree, file.tree)
-    item.detail = summarize_changes(item.changes)
+    client, current = validator.client, item.registered
+    assert current is not None
+    item.tree = registered.tree
+    if registered.json != file.definition.json:
+        file = file.with_tree(await validator.with_packages(file.tree))
+        item.changes = diff_definitions(item.tree, file.tree)
+        item.detail = summarize_changes(item.changes)
     releasing = await _version_in_release(client, current)
     if not item.changes and current.live_version and not releasing:
-        if as_json(item.tree) != as_json(file.tree):
+        if registered.json != file.definition.json:
             item.state, item.action = "redrawn", "register"
         elif _should_adopt(current, file):
             item.action = "adopt"
@@ -365,7 +374,7 @@ async def _compare(
         )
     elif known is not None:
         item.state, item.detail = "held", f"the file is version {known.version}, which is not live"
-        if options.hold and as_json(payload_tree(known.payload)) == as_json(file.tree):
+        if options.hold and as_json(payload_tree(known.payload)) == file.definition.json:
             item.action = "none"
 
 

@@ -48,7 +48,6 @@ from cli.workflows.folder_files import (
     is_project_workflows,
     list_folder_files,
     read_folder,
-    source_in,
 )
 from cli.workflows.folder_owners import ResourceOwners
 from cli.workflows.folder_plan import (
@@ -61,6 +60,7 @@ from cli.workflows.folder_plan import (
     describe_missing_secret,
     make_plan,
 )
+from cli.workflows.parsed_files import parse_file
 from node.language.versions.difference import Tree, change_to_json
 from node.language.versions.layout import as_json as json_of
 from node.language.versions.layout import format_json_like
@@ -190,7 +190,7 @@ def _text_for(path: Path, tree: Tree) -> str | None:
     tree = with_language(tree) if is_yaml else tree
     if os.path.exists(path):
         with suppress(InvalidDocumentFile):
-            source = source_in(path)
+            source = parse_file(path).source
             check_workflow(str(path), source)
             if _matches_registered(normalized_tree(str(path), source.json), tree):
                 return None

@@ -14,7 +14,9 @@ import pytest
 from cli.project.layout import Project
 from cli.project.steps_package import build_wheel, read_steps
 from cli.project.sync import ProblemLine, sync_project
+from cli.workflows.registered_definitions import RegisteredDefinitions
 from tests.support.nodes.embedded_node import Tenant
+from thaiyyal.client import Client
 
 ORDER = {
     "language": 2,
@@ -338,3 +340,30 @@ def test_the_wheel_depends_only_on_the_content_of_the_steps(project: Project, tm
         return build_wheel(steps, steps.next_version([]), tmp_path).read_bytes()
 
     assert wheel(b"a = 1\n") == wheel(b"a = 1\r\n") != wheel(b"a = 2\n")
+
+
+async def test_dev_downloads_only_the_definitions_that_have_changed(
+    tenant: Tenant, project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write({f"workflows/w{number}.json": ORDER | {"workflow_id": f"w{number}"} for number in range(5)})
+    edited = ORDER | {"nodes": [{"id": "a", "type": "number", "data": {"value": 2}}]}
+    registered, downloads = RegisteredDefinitions(), []
+    async with tenant.async_client() as client:
+        await sync_project(client, project, registered)
+        assert await sync_project(client, project, registered) == []
+        get = Client.get_workflow
+        monkeypatch.setattr(
+            Client,
+            "get_workflow",
+            lambda self, id, **options: downloads.append(id) or get(self, id, **options),
+        )
+        write({"workflows/first.json": edited})
+        assert await sync_project(client, project, registered) == ["order@2 is live"]
+        assert set(downloads) <= {"order"}
+
+        await client.register_workflow(edited | {"workflow_id": "w3"}, workflow_id="w3")
+        [problem] = await sync_project(client, project, registered)
+        assert set(downloads) == {"order", "w3"}
+        assert await sync_project(client, project) == [problem]
+        await client.delete_workflow("w3")
+        assert await sync_project(client, project, registered) == ["w3@3 is live"]

@@ -192,7 +192,7 @@ class Watched:
         monkeypatch.setattr(dev_project, "RETRY_S", 0.0)
         self.watcher = ProjectWatcher(project, cast(Client, None), {}, self.printed.append)
 
-    async def _sync(self, client: Client, project: Project) -> list[str]:
+    async def _sync(self, client: Client, project: Project, registered: object) -> list[str]:
         self.syncs += 1
         if isinstance(self.result, Exception):
             raise self.result
