@@ -129,7 +129,7 @@ def _python_cpu_s(*arguments: str) -> float:
 
 
 def _validate_row(folder: Path) -> Row:
-    """Compare `validate` with importing click. Loading the whole engine takes 14 times as long; the target is a third."""
+    """Compare `validate` with importing click. The target is a third of the ratio with the whole engine loaded."""
     file = folder / "small.json"
     file.write_text('{"language": 2, "nodes": [{"id": "a", "type": "set", "data": {"values": {"a": 1}}}]}')
     seconds = _python_cpu_s("-m", "cli.main", "validate", str(file))
