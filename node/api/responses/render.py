@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Annotated, Any, Final
 
@@ -37,6 +38,8 @@ _cached_value_bytes_max: Final = 64
 # Limits the cache to a few megabytes.
 _cached_values_max: Final = 8192
 
+_PLAIN: Final = frozenset({str, bool, int, type(None)})
+
 _encode = msgspec_json.encode
 
 
@@ -59,15 +62,15 @@ def to_json_data(value: Any) -> Any:
     """Convert a value to data for a JSON encoder. Object keys are sorted, as in the original server."""
     kind = type(value)
     if kind is float:
-        if -1e15 < value < 1e15 and value == int(value):  # fast path
-            return int(value)
+        if -1e15 < value < 1e15:  # fast path
+            return int(value) if value.is_integer() else value
         return to_int_if_exact(value) if value - value == 0.0 else to_json(value)
-    if kind is str or value is None or kind is bool or kind is int:
-        return value
-    if kind is dict:
-        return {key: to_json_data(value[key]) for key in sorted(value)}
+    if kind is dict:  # Most items need no conversion, so they are checked here, which saves a call.
+        return {key: item if type(item := value[key]) in _PLAIN else to_json_data(item) for key in sorted(value)}
     if kind is list:
-        return [to_json_data(item) for item in value]
+        return [item if type(item) in _PLAIN else to_json_data(item) for item in value]
+    if kind in _PLAIN:
+        return value
     data = to_json(value)
     return to_json_data(data) if type(data) in (dict, list, float) else data
 
@@ -112,8 +115,8 @@ def error_object(error: StepError) -> Annotated[dict[str, Any], Ref("ExecutionEr
     return data
 
 
-def execution_json(view: ExecutionView) -> bytes:
-    """Render an execution as the API's execution object."""
+def execution_json(view: ExecutionView, json_of: Callable[[bytes], bytes] = value_json) -> bytes:
+    """Render an execution as the API's execution object. `json_of` renders its results."""
     results = view.node_results
     parts = [
         b'{"id":"',
@@ -125,11 +128,11 @@ def execution_json(view: ExecutionView) -> bytes:
         b',"status":"',
         view.status.encode(),
         b'","node_results":{',
-        b",".join([_encode(key) + b":" + value_json(value) for key, value in results.items()])
+        b",".join([_encode(key) + b":" + json_of(value) for key, value in results.items()])
         if results
         else b"",
         b'},"final_output":',
-        b"null" if view.final_output is None else value_json(view.final_output),
+        b"null" if view.final_output is None else json_of(view.final_output),
         b',"error":',
         b"null" if view.error is None else _encode(error_object(view.error)),
         b',"created_at":',
@@ -215,10 +218,10 @@ def starter_object(starter: TriggerOrigin) -> dict[str, Any]:
     }
 
 
-def execution_reply(view: ExecutionView, *, is_new: bool = False) -> Reply:
+def execution_reply(view: ExecutionView, json_of: Callable[[bytes], bytes] = value_json, *, is_new: bool = False) -> Reply:
     """Build the reply for an execution, with status 200 if it has ended and 202 otherwise."""
     location = b"Location: /v1/executions/%b\r\n" % view.id.encode() if is_new else b""
-    return Reply(execution_json(view), status=200 if view.status in TERMINAL else 202, headers=location)
+    return Reply(execution_json(view, json_of), status=200 if view.status in TERMINAL else 202, headers=location)
 
 
 def step_object(step: StepView) -> dict[str, Any]:

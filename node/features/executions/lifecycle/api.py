@@ -24,7 +24,6 @@ from node.api.responses.render import (
     event_object,
     execution_json,
     execution_reply,
-    value_json,
 )
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
@@ -45,6 +44,7 @@ from node.features.executions.lifecycle.lookup import search_text, with_lookup
 from node.features.executions.lifecycle.openapi import BUSINESS_KEY, DURATION, STARTS_AT
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
+from node.features.executions.lifecycle.rendering import value_renderer
 from node.features.executions.lifecycle.starts import (
     BatchBody,
     StartBatcher,
@@ -125,7 +125,7 @@ async def start_one(call: Call) -> AnyReply:
         raise _with_upgrade_hint(call, error) from None
     if view.combines_starts:
         view = await without_hidden_data(call, view)
-    return execution_reply(view, is_new=True)
+    return execution_reply(view, await value_renderer(call, view), is_new=True)
 
 
 def _with_upgrade_hint(call: Call, error: RequestInvalid) -> RequestInvalid:
@@ -214,13 +214,15 @@ async def get_execution(
     execution_id = await execution_id_of(call)
     if not inputs:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
-        return Reply(execution_json(view), headers=stale_read_headers(call.node, stale))
+        body = execution_json(view, await value_renderer(call, view))
+        return Reply(body, headers=stale_read_headers(call.node, stale))
     if wait_s:
         with acting_as(replace(call.caller, wants_masks=True)):  # This response is discarded.
             await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
     found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
-    inputs_json = b"{}" if found.inputs is None else value_json(found.inputs)
-    body = b'%b,"inputs":%b}\n' % (execution_json(found.view).removesuffix(b"}\n"), inputs_json)
+    json_of = await value_renderer(call, found.view, found.inputs or b"")
+    inputs_json = b"{}" if found.inputs is None else json_of(found.inputs)
+    body = b'%b,"inputs":%b}\n' % (execution_json(found.view, json_of).removesuffix(b"}\n"), inputs_json)
     return Reply(body, headers=stale_read_headers(call.node, stale))
 
 

@@ -1,7 +1,7 @@
 """The routes of /v1/payloads, which upload and download values of up to 64 MiB by streaming through files.
 
 Inputs and signals refer to a stored value as `{"$payload": "<name>"}`. The receiving node holds only a few chunks of a
-value in memory. Large JSON documents are converted in a separate process (convert.py).
+value in memory. Large JSON documents are converted in a separate process (background.py).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from node.cluster.payloads.spool_file import SpoolFile
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.coordinator.state.resources.payloads import PayloadView
 from node.errors import Forbidden, NotFound, Problem, WrongPartition
-from node.features.executions.payloads.convert import convert
+from node.features.executions.payloads.background import JsonConverter
 from node.language import codec
 from node.schema.json_fields import Doc, Schema, Timestamp
 from node.values.classified_format import may_contain_classified
@@ -129,7 +129,7 @@ async def put_payload(
             elif kind == "text/plain":
                 await _convert_text(body, value, size)
             else:
-                is_rounded = await convert("to-value", body, value)
+                is_rounded = await call.node.service(JsonConverter).convert("to-value", body, value)
             body.unlink()
         reference, view = await _store(call, value, encrypted, keep_s, is_rounded=is_rounded)
     stored = Payload(payload=reference.hash.hex(), bytes=view.size, kept_until=view.keep_until)
@@ -312,7 +312,8 @@ async def _json_of(
                 decrypted = await call.node.opening.values([await asyncio.to_thread(value.read_bytes)])
                 [masked] = await call.node.opening.mask_credentials(decrypted, callers_tenant())
                 await asyncio.to_thread(visible.write_bytes, masked)
-            await convert("to-json", visible if may_be_masked else value, document)
+            source = visible if may_be_masked else value
+            await call.node.service(JsonConverter).convert("to-json", source, document)
         value.unlink()
         visible.unlink()
         with document.open("rb") as file:

@@ -1,100 +1,97 @@
-"""Converts JSON files to encoded values and back.
+"""Converts JSON documents to encoded values and back, as a library and as a helper process.
 
-The command is `python -m node.features.executions.payloads.convert MODE IN OUT KEYS`, where `KEYS` is the descriptor of
-a pipe with the keys of the two files.
-
-Large documents are converted in a separate process, because a parser needs several times their size in memory, and
-exiting returns that memory to the system. The exit status is 0, or 3 if a number has lost digits, or 2 with a one-line
-error on stderr.
+Large documents are converted in that process (see `background.py`). A parser holds the interpreter's lock while it
+runs, and needs several times the document's size in memory.
 """
 
 from __future__ import annotations
 
-import asyncio
+import gc
 import os
 import resource
-import sys
 from pathlib import Path
 from typing import Final, Literal
 
-from node.cluster.payloads.spool_file import KEY_BYTES, SpoolFile
-from node.errors import RequestInvalid, ThaiyyalError
-from node.supervision.helper_process import module_command, run_to_exit
+import msgspec
+from msgspec import Struct
+
+from node.cluster.payloads.spool_file import SpoolFile
+from node.errors import RequestInvalid
+from node.language.codec import CodecError, encode
+from node.language.values import from_json
+from node.supervision.framing import read_from_node, report_ready, write_to_node
 from thaiyyal.contract.rounded_numbers import rounded_numbers
 
 ConversionMode = Literal["to-value", "to-json"]
 """The direction of a conversion."""
-IN_PROCESS_BYTES_MAX: Final = 128 * 1024
-"""The largest document that is converted without a subprocess. It takes a few milliseconds."""
 MEMORY_BYTES_MAX: Final = 4 * 1024**3
-TIME_S_MAX: Final = 120.0
-_ROUNDED: Final = 3
+
+
+class FileJob(Struct, frozen=True, tag=0):
+    """Converts one spool file into another. Each is given as (path, key)."""
+
+    mode: ConversionMode
+    source: tuple[bytes, bytes]
+    target: tuple[bytes, bytes]
+
+
+class RenderJob(Struct, frozen=True, tag=1):
+    """Converts encoded values to JSON."""
+
+    values: list[bytes]
+
+
+class JobResult(Struct, frozen=True):
+    """The outcome of a job."""
+
+    documents: list[bytes] = []  # of a `RenderJob`
+    is_rounded: bool = False  # The JSON of a `FileJob` has `rounded_numbers`.
+    error: str = ""
 
 
 def to_value(document: bytes) -> bytes:
     """Convert a JSON document to an encoded value. Raises `RequestInvalid`."""
-    from msgspec import DecodeError
-    from msgspec import json as msgspec_json
-
-    from node.language.codec import CodecError, encode
-    from node.language.values import from_json
-
     try:
-        return encode(from_json(msgspec_json.decode(document), from_caller=True))
-    except (DecodeError, CodecError, OverflowError, RecursionError, UnicodeError) as error:
+        return encode(from_json(msgspec.json.decode(document), from_caller=True))
+    except (msgspec.DecodeError, CodecError, OverflowError, RecursionError, UnicodeError) as error:
         raise RequestInvalid(f"the body is not valid JSON: {error}", code="not_json", status=400) from None
 
 
 def to_json(value: bytes) -> bytes:
     """Convert an encoded value to a JSON document."""
-    from node.api.responses.render import value_json
+    from node.api.responses.render import value_json  # The import is slow, and uploads do not need it.
 
     return value_json(value)
 
 
-async def convert(mode: ConversionMode, source: SpoolFile, target: SpoolFile) -> bool:
-    """Convert the file `source` and write the result to `target`. Return whether it has any `rounded_numbers`.
-
-    Raises `RequestInvalid` or `ThaiyyalError`.
-    """
-    if await asyncio.to_thread(source.size) <= IN_PROCESS_BYTES_MAX:
-        return await asyncio.to_thread(_convert, mode, source, target)
-    keys, writer = os.pipe()
-    try:
-        with open(writer, "wb") as pipe:  # noqa: ASYNC230 - the keys fit in the pipe's buffer
-            pipe.write(source.key + target.key)
-        command = module_command(__name__, mode, source.path, target.path, str(keys))
-        status, error_output = await run_to_exit(command, TIME_S_MAX, descriptors=[keys])
-    except TimeoutError:
-        raise ThaiyyalError(f"a document could not be converted within {TIME_S_MAX:g} s") from None
-    finally:
-        os.close(keys)
-    if status == 2:
-        raise RequestInvalid(error_output, code="not_json", status=400)
-    if status not in (0, _ROUNDED):
-        raise ThaiyyalError(f"a document could not be converted: exit status {status}")
-    return status == _ROUNDED
-
-
-def _convert(mode: str, source: SpoolFile, target: SpoolFile) -> bool:
+def convert_file(mode: ConversionMode, source: SpoolFile, target: SpoolFile) -> bool:
+    """Convert `source` into `target`, and return whether it has any `rounded_numbers`. Raises `RequestInvalid`."""
     data = source.read_bytes()
     target.write_bytes(to_json(data) if mode == "to-json" else to_value(data))
     return mode != "to-json" and bool(rounded_numbers(data))
 
 
-def main() -> None:
-    """Run the conversion that the command line specifies, with a memory limit."""
-    mode, keys = sys.argv[1], int(sys.argv[4])
-    source, target = [SpoolFile(Path(path), os.read(keys, KEY_BYTES)) for path in sys.argv[2:4]]
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+def _run_job(job: FileJob | RenderJob) -> JobResult:
     try:
-        sys.exit(_ROUNDED if _convert(mode, source, target) else 0)
+        if isinstance(job, RenderJob):
+            return JobResult(documents=list(map(to_json, job.values)))
+        source, target = (SpoolFile(Path(os.fsdecode(path)), key) for path, key in (job.source, job.target))
+        return JobResult(is_rounded=convert_file(job.mode, source, target))
     except RequestInvalid as error:
-        print(error.message[:1000], file=sys.stderr)
-        sys.exit(2)
+        return JobResult(error=error.message[:1000])
     except MemoryError:
-        print("the document needs too much memory", file=sys.stderr)
-        sys.exit(2)
+        return JobResult(error="the document needs too much memory")
+
+
+def main() -> None:
+    """Run jobs, with a memory limit, until the node closes the socket."""
+    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    decode_job = msgspec.msgpack.Decoder(FileJob | RenderJob).decode
+    gc.disable()  # A document has no cycles, and searching it for them would take a third of the time.
+    report_ready()
+    while True:
+        write_to_node(_run_job(decode_job(read_from_node())))
+        gc.collect(0)
 
 
 if __name__ == "__main__":

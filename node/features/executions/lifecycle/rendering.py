@@ -1,0 +1,26 @@
+"""Renders an execution as JSON without blocking the event loop, however large it is."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from node.api.call import Call
+from node.api.responses.render import value_json
+from node.coordinator.engine import ExecutionView
+from node.features.executions.payloads.background import JsonConverter
+
+ON_LOOP_BYTES_MAX: Final = 256 * 1024
+"""The largest total size of the results and inputs that the event loop renders. They take under 10 ms."""
+
+
+async def value_renderer(call: Call, view: ExecutionView, inputs: bytes = b"") -> Callable[[bytes], bytes]:
+    """Return a `value_json` for which a helper process has already converted the view's values, if they are large.
+
+    If that process fails, the function converts them itself, because the request may already have taken effect.
+    """
+    if sum(map(len, view.node_results.values()), len(inputs)) <= ON_LOOP_BYTES_MAX:
+        return value_json
+    values = list(filter(None, (*view.node_results.values(), inputs)))  # The final output is one of the results.
+    documents = await call.node.service(JsonConverter).render(values)
+    return lambda value: documents.get(value) or value_json(value)
