@@ -480,6 +480,8 @@ ELSEWHERE: Final = {
     "node.features.audit.storage.segmenter.SegmenterRequest",  # Sent only between a node and its subprocess.
     "node.features.audit.storage.segmenter.SegmenterResponse",
     "node.features.audit.storage.removals.SegmentVersion",  # Exists only in memory.
+    "node.coordinator.state.executions.outline._WithoutHistory",  # They decode the rows of their base classes.
+    "node.coordinator.state.executions.outline._CountedCalls",
     "node.features.debugging.recordings.process.messages.JobPayloadChunk",
     "node.features.debugging.recordings.process.messages.JobDataResponse",
     "node.features.debugging.recordings.source.RecordingSource",

@@ -39,6 +39,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.execution import AttemptKey, Execution, decode_execution
 from node.coordinator.state.executions.journal import JournalExpander
+from node.coordinator.state.executions.outline import ExecutionOutline
 from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG, SleepGroup, tag_hash
 from node.coordinator.state.state import decode_control
@@ -376,18 +377,26 @@ class ExecutionReader:
         hashes = [
             tag_hash(each, *tag) for tag in tags for each in (state.tenants if tenant is None else [tenant])
         ]
-        executions = state.executions.select(may_match, tags=hashes, beyond=below, newest_first=True)
+
+        def summarize(x: Execution) -> ExecutionSummary:
+            return summary_of(x, state.definitions[x.plan].plan, self.is_running)
+
+        executions = state.executions.select_for_list(may_match, summarize, tags=hashes, below=below)
         found: dict[int, ExecutionSummary] = {}
-        rows_read = 0
+        sleeping = state.executions.sleeping
+        rows_read, large_rows = 0, sleeping.large_rows_outlined
         async for x in scan_lazily(executions):
-            if self._matches(x, plan := state.definitions[x.plan].plan, criteria):
-                found[x.number] = summary_of(x, plan, self.is_running)
+            if self._matches(x, state.definitions[x.plan].plan, criteria):
+                found[x.number] = x.summary if isinstance(x, ExecutionOutline) else summarize(x)
             if len(found) > limit:
                 break
             rows_read += x.id not in state.executions.awake
             if rows_read >= SEARCHED_ROWS_MAX:
                 is_too_old = criteria.since is not None and x.created_at < criteria.since
                 return found, 0 if is_too_old else x.number
+            if large_rows != sleeping.large_rows_outlined:
+                await asyncio.sleep(0)
+                large_rows = sleeping.large_rows_outlined
         return found, 0
 
     async def _scan_ended(
@@ -403,7 +412,7 @@ class ExecutionReader:
                 break
         return found
 
-    def _matches(self, x: Execution, plan: ControlPlan, criteria: HistoryFilter) -> bool:
+    def _matches(self, x: Execution | ExecutionOutline, plan: ControlPlan, criteria: HistoryFilter) -> bool:
         if not _has_workflow(x, criteria):
             return False
         if criteria.step_type is not None and criteria.step_type not in plan.step_types:
@@ -420,7 +429,10 @@ class ExecutionReader:
             error = x.error.message if x.error is not None else ""
             if not has_text(folded(criteria.text), x.tags, x.id, x.workflow_id, x.business_key, error):
                 return False
-        return criteria.status is None or status_of(x, self.is_running) == criteria.status
+        if criteria.status is None:
+            return True
+        status = x.summary.status if isinstance(x, ExecutionOutline) else status_of(x, self.is_running)
+        return status == criteria.status
 
     async def history(self, execution_id: str, *, after: int = 0, limit: int = 1000) -> list[ExecutionEvent]:
         """Return the events with `seq > after`. Raises NotFound."""
@@ -482,7 +494,7 @@ def _not_found(execution_id: str) -> NotFound:
     return NotFound(f"no execution {execution_id!r} is known")
 
 
-def _has_workflow(x: Execution | SleepGroup, criteria: HistoryFilter) -> bool:
+def _has_workflow(x: Execution | ExecutionOutline | SleepGroup, criteria: HistoryFilter) -> bool:
     """Return whether the filter includes this tenant and workflow."""
     if criteria.tenant not in (None, x.tenant) or criteria.workflow_id not in (None, x.workflow_id):
         return False

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush, merge
 from itertools import islice
 from operator import attrgetter
 from typing import Final
 
+from node.coordinator.engine import ExecutionSummary
 from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.outline import ExecutionOutline
 from node.coordinator.state.executions.sleep import SleepGroup
 from node.coordinator.state.executions.sleeping_rows import GroupFilter, SleepingRows
 
@@ -84,6 +86,33 @@ class LiveExecutions(Mapping[str, Execution]):
 
         The state may change between items. An execution that stays live throughout is yielded exactly once.
         """
+        return self._scan(self.get, groups, awake, tags, beyond, newest_first=newest_first)
+
+    def select_for_list(
+        self,
+        groups: GroupFilter,
+        summarize: Callable[[Execution], ExecutionSummary],
+        *,
+        tags: Sequence[int],
+        below: int,
+    ) -> Iterator[Execution | ExecutionOutline]:
+        """Yield executions like `select`, newest first, but only the outlines of sleeping ones."""
+
+        def read(id: str) -> Execution | ExecutionOutline | None:
+            return self.awake.get(id) or self.sleeping.outline(id, summarize)
+
+        return self._scan(read, groups, None, tags, below, newest_first=True)
+
+    def _scan[T: Execution | ExecutionOutline](
+        self,
+        read: Callable[[str], T | None],
+        groups: GroupFilter,
+        awake: Iterable[Execution] | None,
+        tags: Sequence[int],
+        beyond: int,
+        *,
+        newest_first: bool,
+    ) -> Iterator[T]:
         sign = -1 if newest_first else 1
         beyond = beyond or newest_first * _ABOVE_ALL
         in_memory = sorted(self.awake.values() if awake is None else awake, key=_number, reverse=newest_first)
@@ -103,7 +132,7 @@ class LiveExecutions(Mapping[str, Execution]):
                     key, id = heappop(pending)
                     if position < key < _ABOVE_ALL:
                         position = key
-                        if (x := self.get(id)) is not None and sign * x.number == key:
+                        if (x := read(id)) is not None and sign * x.number == key:
                             yield x
         finally:
             del self._scans[scan]

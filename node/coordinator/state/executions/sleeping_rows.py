@@ -20,7 +20,9 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
+from node.coordinator.engine import ExecutionSummary
 from node.coordinator.state.executions.execution import Execution, decode_execution
+from node.coordinator.state.executions.outline import ExecutionOutline, decode_without_history
 from node.coordinator.state.executions.sleep import SleepGroup, tag_hashes
 from node.coordinator.state.store.sqlite import StoreCorrupt, StoreDamaged
 from node.coordinator.state.tables import Columns, SqliteTable, SqlReader, encode
@@ -56,6 +58,10 @@ _IN_GROUPS: Final = (
 )
 _WITH_TAGS: Final = "sleeping_tags WHERE tag IN (SELECT value FROM json_each(?1))"
 PAGE_ROWS: Final = 256
+LARGE_ROW_BYTES: Final = 8 * 1024
+"""The size from which the outline of a row is cached. Reading a smaller row takes only microseconds."""
+OUTLINES_MAX: Final = 2048
+"""The most cached outlines, about 1 KiB each. The least recently used one is dropped."""
 GroupFilter = Callable[[SleepGroup], bool]
 DuePosition = tuple[float, int]
 """(deadline, execution number), a position in the index of timers."""
@@ -117,6 +123,9 @@ class SleepingRows:
         self._outdated: dict[int, tuple[_Totals, int]] = {}  # by number, with the bytes that the row holds
         self._in_use: WeakValueDictionary[str, Execution] = WeakValueDictionary()
         """The sleeping executions that some code still refers to. Reusing them gives each execution one object."""
+        self._outlines: dict[str, ExecutionOutline] = {}  # A row does not change until `wake` is called.
+        self.large_rows_outlined = 0
+        """The number of large rows that `outline` has read. A scan lets other tasks run after each."""
 
     def load(self, path: Path, reader: SqlReader, groups: Iterable[Columns]) -> None:
         """Load the rows of `SLEEPING_GROUPS` from the file at `path`."""
@@ -164,10 +173,32 @@ class SleepingRows:
         x = self._in_use.get(id)
         if x is not None or not self.count:
             return x
-        for number, row in self._read("SELECT number, row FROM sleeping WHERE id = ?", id):
-            if number not in self._outdated:
-                x = self._in_use[id] = self._decode(number, id, row)
+        for number, row in self._current_rows(id):
+            x = self._in_use[id] = self._decode(number, id, row, decode_execution)
         return x
+
+    def outline(self, id: str, summarize: Callable[[Execution], ExecutionSummary]) -> ExecutionOutline | None:
+        """Return the outline of a sleeping execution, or None. Raises `StoreDamaged`.
+
+        `summarize` must depend only on the execution, and must not read its history (see `decode_without_history`).
+        """
+        if (found := self._outlines.pop(id, None)) is not None:
+            self._outlines[id] = found
+            return found
+        for number, row in self._current_rows(id):
+            x = self._decode(number, id, row, decode_without_history)
+            found = ExecutionOutline.of(x, summarize(x))
+            if len(row) >= LARGE_ROW_BYTES:
+                self.large_rows_outlined += 1
+                if len(self._outlines) >= OUTLINES_MAX:
+                    del self._outlines[next(iter(self._outlines))]
+                self._outlines[id] = found
+        return found
+
+    def _current_rows(self, id: str) -> list[tuple[int, bytes]]:
+        """Return the number and row of a sleeping execution, or an empty list."""
+        rows = self._read("SELECT number, row FROM sleeping WHERE id = ?", id)
+        return [each for each in rows if each[0] not in self._outdated]
 
     def with_tag(self, tag: int) -> list[Execution]:
         """Return all sleeping executions that have a `tag_hash`. Use this only for a rare tag."""
@@ -234,9 +265,9 @@ class SleepingRows:
         except sqlite3.Error as error:
             raise self._damaged(str(error)) from error
 
-    def _decode(self, number: int, id: str, row: bytes) -> Execution:
+    def _decode(self, number: int, id: str, row: bytes, decode: Callable[[bytes], Execution]) -> Execution:
         try:
-            x = decode_execution(row)
+            x = decode(row)
         except (msgspec.DecodeError, UnicodeDecodeError, TypeError) as error:
             raise self._damaged(f"execution {id}: {error}") from error
         if (x.number, x.id) != (number, id):
@@ -256,6 +287,7 @@ class SleepingRows:
             raise self._damaged(f"execution {x.id} has lost its row or its group")
         totals = self._by_id[rows[0][0]]
         del self._in_use[x.id]
+        self._outlines.pop(x.id, None)
         self._outdated[x.number] = totals, x.held
         self._add(totals, -1, -x.held)
 
