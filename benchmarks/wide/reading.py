@@ -1,0 +1,142 @@
+"""Times the reading of long histories and large values, and the stalls of the node's event loop meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from http.client import HTTPConnection
+from itertools import count
+from time import sleep
+from typing import Any, Final
+
+from benchmarks.harness.node_source import ROOT, program_and_folder
+from benchmarks.harness.node_under_test import Node, NodeFailed, running_nodes
+from benchmarks.harness.project import apply_project, file_of
+from benchmarks.harness.reading_app import orders
+from benchmarks.wide.row import Row, shortest_s
+from thaiyyal._transport.credentials import find_local_access
+
+CALLS: Final = 10_000
+UPLOADED_ROWS: Final = 8_500  # 0.8 MB
+RESULT_ROWS: Final = 42_000  # 4 MB
+STALL_S_MAX: Final = 0.02
+_FLUSH_S: Final = 3.0  # A waiting execution goes to sleep at the node's next flush.
+
+
+class _Api:
+    """A blocking client that does not parse responses, so that it adds little to the node's time."""
+
+    def __init__(self, node: Node) -> None:
+        self.address = f"{node.host}:{node.port}"
+        access = find_local_access(f"http://{self.address}")
+        self._headers = {"Content-Type": "application/json"}
+        if access is not None:
+            self._headers["Authorization"] = f"Bearer {access.token}"
+
+    def send(self, method: str, path: str, body: bytes | None = None) -> bytes:
+        with closing(HTTPConnection(self.address)) as connection:
+            connection.request(method, path, body, self._headers)
+            response = connection.getresponse()
+            if response.status >= 300:
+                raise NodeFailed(f"status {response.status}: {response.read(1000)!r}")
+            return response.read()
+
+    def start(self, workflow: str, inputs: dict[str, int], **options: Any) -> str:
+        body = json.dumps({"workflow_id": workflow, "inputs": inputs, **options}).encode()
+        return str(json.loads(self.send("POST", "/v1/executions", body))["id"])
+
+    def stall_row(self, case: str, work: Callable[[], object]) -> Row:
+        """Return the slowest health check during `work`, in the run that other processes disturbed least."""
+        stalls = []
+        with ThreadPoolExecutor(1) as thread:
+            for _ in range(5):
+                job, longest = thread.submit(work), 0.0
+                while not (longest and job.done()):
+                    longest = max(longest, shortest_s(partial(self.send, "GET", "/healthz"), 1))
+                    sleep(0.002)
+                job.result()
+                stalls.append(longest)
+        return Row(f"Longest stall: {case}", "HTTP", min(stalls), "20 ms", STALL_S_MAX, 1)
+
+
+async def rows() -> AsyncIterator[Row]:
+    async with running_nodes(nodes=1, data_parent=None, steps=()) as node:
+        api, files = _Api(node), [file_of("benchmarks.harness.reading_app")]
+        await asyncio.to_thread(apply_project, api.address, steps=(), workflows=files)
+        for measure in (_upload_rows, _result_rows, _history_rows):
+            for row in await asyncio.to_thread(measure, api):
+                yield row
+
+
+def _upload_rows(api: _Api) -> list[Row]:
+    document, tenth = (json.dumps(orders(size)).encode() for size in (UPLOADED_ROWS, UPLOADED_ROWS // 10))
+    numbers = count()
+
+    def upload(items: bytes = document) -> None:
+        api.send("PUT", "/v1/payloads", b"[%d,%b" % (next(numbers), items[1:]))  # A copy would not be stored.
+
+    case, plain_s = "JSON upload of 0.8 MB", shortest_s(partial(json.loads, document), 9)
+    return [
+        Row(
+            case,
+            "HTTP",
+            shortest_s(upload, 9),
+            "`json.loads`",
+            plain_s,
+            3,
+            shortest_s(partial(upload, tenth), 9),
+        ),
+        api.stall_row(case, upload),
+    ]
+
+
+def _result_rows(api: _Api) -> list[Row]:
+    read, read_tenth = (
+        partial(api.send, "GET", f"/v1/executions/{api.start('large-result', {'count': size}, wait_s=60)}")
+        for size in (RESULT_ROWS, RESULT_ROWS // 10)
+    )
+    case, plain_s = "Result of 4 MB", shortest_s(partial(json.dumps, json.loads(read())), 5)
+    return [
+        Row(
+            case,
+            "HTTP",
+            shortest_s(read, 5),
+            "`json.dumps` of the response",
+            plain_s,
+            3,
+            shortest_s(read_tenth, 5),
+        ),
+        api.stall_row(case, read),
+    ]
+
+
+def _history_rows(api: _Api) -> list[Row]:
+    sizes = (10, CALLS // 10, CALLS)
+    ids = {calls: api.start("many-calls", {"calls": calls}, tags={"calls": str(calls)}) for calls in sizes}
+    for calls, id in ids.items():
+        while json.loads(api.send("GET", f"/v1/executions/{id}"))["calls_total"] <= calls:
+            sleep(0.2)
+    sleep(_FLUSH_S)
+    program, folder = program_and_folder(None)
+
+    def show(calls: int) -> None:
+        command = [*program, "executions", "show", ids[calls], "--node", api.address]
+        subprocess.run(command, cwd=folder or ROOT, capture_output=True, check=True)
+
+    def list_row(calls: int) -> None:
+        api.send("GET", f"/v1/executions?tag=calls:{calls}")
+
+    found = []
+    for case, interface, work, repeats in (
+        ("List row of a sleeping execution with 10,000 calls", "HTTP", list_row, 20),
+        ("`executions show` with 10,000 calls", "CLI", show, 3),
+    ):
+        few_s, tenth_s, full_s = (shortest_s(partial(work, calls), repeats) for calls in sizes)
+        found.append(Row(case, interface, full_s, "10 calls", few_s, 2, tenth_s))
+        found.append(api.stall_row(case, partial(work, CALLS)))
+    return found
