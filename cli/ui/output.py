@@ -57,8 +57,8 @@ SYMBOLS: Final = {
 _shown_steps_max: Final = 24
 # Times less than this far ahead show seconds.
 _seconds_shown_s: Final = 300
-# The most loop items of one step on a terminal. A file or pipe gets all of them.
-_items_max: Final = 20
+ITEMS_MAX: Final = 20
+"""The most calls, or loop items of one step, in a summarized table of steps."""
 # The table width for files and pipes.
 _plain_width: Final = 160
 # Control characters that JSON does not escape, and that some terminals interpret.
@@ -403,8 +403,17 @@ class StepCount:
         return ", ".join(parts)
 
 
-def print_execution(execution: Execution, *, steps: bool = False, count: StepCount | None = None) -> None:
-    """Print an execution. `count` holds the step counts that were collected while following it, if any."""
+def print_execution(
+    execution: Execution,
+    *,
+    steps: bool = False,
+    count: StepCount | None = None,
+    items_max: int | None = ITEMS_MAX,
+) -> None:
+    """Print an execution. `count` holds the step counts that were collected while following it, if any.
+
+    See `steps_table` for `items_max`.
+    """
     console = out_console()
     line = Text.assemble(
         (execution.id, "bold"),
@@ -456,7 +465,7 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
     if execution.usage is not None:
         console.print(f"used      {usage_text(execution.usage)}")
     if steps and execution.steps:
-        console.print(steps_table(execution, items_max=_items_max if console.is_terminal else None))
+        console.print(steps_table(execution, items_max=items_max))
     elif steps and execution.node_results:
         console.print(
             plain_table(
@@ -525,6 +534,13 @@ def steps_table(execution: Execution, *, items_max: int | None = None) -> Table:
     if execution.calls_total is not None:
         rows = _call_rows(execution, items_max)
     return plain_table(("", "STEP", "TYPE", "STATUS", "ATTEMPT", "TIME", "RESULT"), rows)
+
+
+def is_summarized(execution: Execution) -> bool:
+    """Return whether a table of steps with `ITEMS_MAX` omits any of the execution's calls or loop items."""
+    steps = execution.steps or ()
+    groups = _by_id(steps) if execution.calls_total is None else [steps[1:]]
+    return any(len(group) > ITEMS_MAX for group in groups)
 
 
 def _call_rows(execution: Execution, calls_max: int | None) -> list[tuple[Any, ...]]:

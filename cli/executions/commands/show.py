@@ -1,8 +1,11 @@
 """Show an execution, its steps and its result.
 
+The table has the last 20 calls of a function, and up to 20 items of each step in a loop, failed ones first.
+
 \b
 Examples:
   thaiyyal-node executions show ID
+  thaiyyal-node executions show ID --all
   thaiyyal-node executions show ID --wait 60 --json
 """
 
@@ -17,7 +20,8 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.read_options import strong_option, why_option
 from cli.executions.result_files import save_files
-from cli.ui.output import print_execution, print_json
+from cli.ui.output import ITEMS_MAX, is_summarized, print_execution, print_json
+from cli.ui.paging import note_truncated
 from thaiyyal.client import Client, Execution, WaitTimeout
 
 PARENT = "executions"
@@ -35,11 +39,14 @@ PARENT = "executions"
 @click.option(
     "--output", "-o", "save", metavar="DIR|FILE", help="Save the files in the result to this folder or file."
 )
+@click.option("--all", "shows_all", is_flag=True, help="Show every call and loop item, as --json does.")
 @strong_option
 @why_option
 @node_option
 @json_option
-def command(execution_id: str, wait_s: float, save: str | None, addresses: list[str], as_json: bool) -> None:
+def command(
+    execution_id: str, wait_s: float, save: str | None, shows_all: bool, addresses: list[str], as_json: bool
+) -> None:
     async def request(client: Client) -> tuple[Execution, Any]:
         try:
             id = (await client.wait(execution_id, timeout_s=wait_s)).id if wait_s else execution_id
@@ -60,4 +67,6 @@ def command(execution_id: str, wait_s: float, save: str | None, addresses: list[
     if as_json:
         print_json(execution.raw)
     else:
-        print_execution(execution, steps=True)
+        print_execution(execution, steps=True, items_max=None if shows_all else ITEMS_MAX)
+        if not shows_all and is_summarized(execution):
+            note_truncated("add --all to see every call and loop item")

@@ -246,7 +246,7 @@ def test_the_board_shows_the_progress_of_a_summarized_loop() -> None:
     assert "completed" in line_of(seen(board), "body")
 
 
-def test_a_long_loop_shows_failed_items_on_a_terminal_and_all_items_in_a_file() -> None:
+def test_a_summary_of_a_long_loop_shows_its_failed_items() -> None:
     def of(item: int) -> Step:
         return Step(
             id="pay", type="http", status="failed" if item == 700 else "completed", path=(item,), attempt=1
