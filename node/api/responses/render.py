@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Annotated, Any, Final
 
@@ -39,6 +39,7 @@ _cached_value_bytes_max: Final = 64
 _cached_values_max: Final = 8192
 
 _PLAIN: Final = frozenset({str, bool, int, type(None)})
+_MILLISECONDS: Final = tuple(f".{number:03d}Z" for number in range(1000))
 
 _encode = msgspec_json.encode
 
@@ -66,7 +67,9 @@ def to_json_data(value: Any) -> Any:
             return int(value) if value.is_integer() else value
         return to_int_if_exact(value) if value - value == 0.0 else to_json(value)
     if kind is dict:  # Most items need no conversion, so they are checked here, which saves a call.
-        return {key: item if type(item := value[key]) in _PLAIN else to_json_data(item) for key in sorted(value)}
+        return {
+            key: item if type(item := value[key]) in _PLAIN else to_json_data(item) for key in sorted(value)
+        }
     if kind is list:
         return [item if type(item) in _PLAIN else to_json_data(item) for item in value]
     if kind in _PLAIN:
@@ -77,7 +80,8 @@ def to_json_data(value: Any) -> Any:
 
 def time_text(timestamp: float) -> str:
     """Format Unix seconds as RFC 3339 in UTC, with milliseconds."""
-    return _time_json(timestamp)[1:-1].decode()
+    second, millisecond = divmod(math.floor(timestamp * 1000 + 0.5), 1000)
+    return _second_text(second) + _MILLISECONDS[millisecond]
 
 
 def time_or_null(timestamp: float | None) -> str | None:
@@ -92,15 +96,12 @@ def range_object(times: tuple[float, float] | None) -> Annotated[dict[str, str],
 
 @lru_cache(maxsize=256)  # Executions that start or end in the same batch have the same time.
 def _time_json(timestamp: float | None) -> bytes:
-    if timestamp is None:
-        return b"null"
-    second, millisecond = divmod(math.floor(timestamp * 1000 + 0.5), 1000)
-    return b'"%b.%03dZ"' % (_second_text(second), millisecond)
+    return _encode(time_or_null(timestamp))
 
 
 @lru_cache(maxsize=16)
-def _second_text(second: int) -> bytes:
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19).encode()
+def _second_text(second: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19)
 
 
 def error_object(error: StepError) -> Annotated[dict[str, Any], Ref("ExecutionError")]:
@@ -115,8 +116,13 @@ def error_object(error: StepError) -> Annotated[dict[str, Any], Ref("ExecutionEr
     return data
 
 
-def execution_json(view: ExecutionView, json_of: Callable[[bytes], bytes] = value_json) -> bytes:
-    """Render an execution as the API's execution object. `json_of` renders its results."""
+def execution_json(
+    view: ExecutionView, json_of: Callable[[bytes], bytes] = value_json, steps_json: bytes = b""
+) -> bytes:
+    """Render an execution as the API's execution object.
+
+    `json_of` renders its results. `steps_json` is the array of its steps, if the caller has rendered it.
+    """
     results = view.node_results
     parts = [
         b'{"id":"',
@@ -156,7 +162,7 @@ def execution_json(view: ExecutionView, json_of: Callable[[bytes], bytes] = valu
     if view.label:
         parts.append(b',"workflow_label":"%b"' % view.label.encode())
     if view.steps is not None:
-        parts += [b',"steps":', _encode([step_object(step) for step in view.steps])]
+        parts += [b',"steps":', steps_json or steps_array(view.steps)]
     if view.usage is not None:
         waited_us = int(dict(view.usage.meters).get(REGION_WAIT_METER, 0)) if view.usage.meters else 0
         has_only_region_wait = (
@@ -218,10 +224,19 @@ def starter_object(starter: TriggerOrigin) -> dict[str, Any]:
     }
 
 
-def execution_reply(view: ExecutionView, json_of: Callable[[bytes], bytes] = value_json, *, is_new: bool = False) -> Reply:
+def execution_reply(
+    view: ExecutionView, json_of: Callable[[bytes], bytes] = value_json, *, is_new: bool = False
+) -> Reply:
     """Build the reply for an execution, with status 200 if it has ended and 202 otherwise."""
     location = b"Location: /v1/executions/%b\r\n" % view.id.encode() if is_new else b""
-    return Reply(execution_json(view, json_of), status=200 if view.status in TERMINAL else 202, headers=location)
+    return Reply(
+        execution_json(view, json_of), status=200 if view.status in TERMINAL else 202, headers=location
+    )
+
+
+def steps_array(steps: Iterable[StepView]) -> bytes:
+    """Render steps as a JSON array."""
+    return _encode([step_object(step) for step in steps])
 
 
 def step_object(step: StepView) -> dict[str, Any]:

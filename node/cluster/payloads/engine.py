@@ -664,12 +664,12 @@ class PayloadEngine(ClusterEngine):
         opaque = [
             value for value in (*results.values(), final) if value is not None and _needs_resolving(value)
         ]
+        values = opaque
         if any(REFERENCE_MARKER in value for value in opaque):
-            values = await self._inline_payloads(opaque, view.tenant)
-        else:
-            values = opaque = list(dict.fromkeys(opaque))
-        _, values = await self._crypto.answer(None, values, view.tenant, is_own=is_own)
-        resolved = dict(zip(opaque, await self._crypto.mask_credentials(values, view.tenant), strict=True))
+            values = await self._inline_payloads(opaque, view.tenant)  # Each copy counts against the limit.
+        distinct = dict(zip(opaque, values, strict=True))
+        _, values = await self._crypto.answer(None, list(distinct.values()), view.tenant, is_own=is_own)
+        resolved = dict(zip(distinct, await self._crypto.mask_credentials(values, view.tenant), strict=True))
         results = {step: resolved.get(value, value) for step, value in results.items()}
         return msgspec.structs.replace(
             view, node_results=results, final_output=final and resolved.get(final, final)

@@ -7,6 +7,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
+from itertools import batched
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from node.authorization.caller import RECOVERY, acting_as, current_caller
 from node.authorization.permissions import Permission
 from node.authorization.tenants import visible_tenant
 from node.coordinator.clock import ClusterClock
-from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView
+from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView, StepView
 from node.coordinator.leader.chunked_scan import scan_in_chunks, scan_lazily
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
@@ -26,6 +27,7 @@ from node.coordinator.leader.reads.result_waiters import ResultWaiters
 from node.coordinator.leader.reads.views import (
     IsRunning,
     LatestHeartbeat,
+    StepReader,
     nobody_runs,
     status_of,
     summary_from_history,
@@ -54,6 +56,7 @@ from node.schema.pages import Page
 _CURSOR: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,18})\.(.{0,200}))?")
 _NO_NUMBER: Final = 1 << 62
 _EVENTS_AT_ONCE: Final = 2000  # History events expanded per event loop iteration.
+_STEPS_AT_ONCE: Final = 500  # Journal entries or steps per event loop iteration, in about 2 ms.
 
 running_per_leader: Final[ContextVar[IsRunning | None]] = ContextVar("thaiyyal_said_to_run", default=None)
 """The attempts that are at workers according to the leader. It is set for reads on a follower."""
@@ -104,17 +107,38 @@ class ExecutionReader:
 
     def view(self, x: Execution, *, steps: bool = False) -> ExecutionView:
         """Return the view of an execution that is live, or has ended and is still in memory."""
-        definition = self._replica.state.definitions.get(x.plan)
-        if definition is not None:
-            plan = definition.plan
-        else:
-            ended = self._stores.ended_in_memory(x.id)
-            if ended is None:  # A snapshot has removed the execution and its definition.
-                raise OutcomeUnknown(f"this node has just loaded a snapshot; request execution {x.id} again")
-            plan = ended.definition.plan
+        plan = self._plan_of(x)
         if x.status:
             return view_of(x, plan, nobody_runs, steps=steps, meters=self.meters)
         return view_of(x, plan, self.is_running, steps=steps, meters=self.meters, heartbeats=self._heartbeats)
+
+    def _plan_of(self, x: Execution) -> ControlPlan:
+        definition = self._replica.state.definitions.get(x.plan)
+        if definition is not None:
+            return definition.plan
+        ended = self._stores.ended_in_memory(x.id)
+        if ended is None:  # A snapshot has removed the execution and its definition.
+            raise OutcomeUnknown(f"this node has just loaded a snapshot; request execution {x.id} again")
+        return ended.definition.plan
+
+    async def view_with_steps(self, x: Execution, plan: ControlPlan) -> ExecutionView:
+        """Return a view with steps, as of one moment. Other tasks run while a long history is read."""
+        reader = StepReader(x, plan)
+        for end in range(_STEPS_AT_ONCE, len(x.journal), _STEPS_AT_ONCE):
+            await asyncio.sleep(0)
+            reader.read_until(end)
+        if reader.is_outdated:
+            plan = plan if plan.hash == x.plan else self._plan_of(x)
+            reader = StepReader(x, plan)
+        is_running, heartbeats = (nobody_runs, None) if x.status else (self.is_running, self._heartbeats)
+        unread = reader.views(is_running, heartbeats)
+        view = view_of(x, plan, is_running, meters=self.meters, usage=reader.usage())
+        steps: list[StepView] = []
+        for batch in batched(unread, _STEPS_AT_ONCE, strict=False):
+            steps += batch
+            if len(steps) >= _STEPS_AT_ONCE:
+                await asyncio.sleep(0)
+        return replace(view, steps=steps)
 
     def live(self, execution_id: str) -> Execution | None:
         """Return the execution, or None if it is not live. Raises NotFound if it belongs to another tenant."""
@@ -161,7 +185,11 @@ class ExecutionReader:
     async def ended_view(self, execution_id: str, *, steps: bool = False) -> ExecutionView:
         """Return the view of an ended execution. Raises NotFound."""
         x, plan = await self.ended(execution_id)
-        return view_of(x, plan, nobody_runs, steps=steps, meters=self.meters)
+        return (
+            await self.view_with_steps(x, plan)
+            if steps
+            else view_of(x, plan, nobody_runs, meters=self.meters)
+        )
 
     async def ended(self, execution_id: str) -> tuple[Execution, ControlPlan]:
         """Return an ended execution and its plan. Raises NotFound."""
@@ -220,11 +248,13 @@ class ExecutionReader:
                 if live is None:
                     return await self.ended_view(execution_id, steps=steps)
                 x = live
-        found = self.view(x, steps=steps)
+        found = await self.view_with_steps(x, self._plan_of(x)) if steps else self.view(x)
         if (
             not expects
             or wait_s > 0
             or x.status
+            or x.plan
+            not in self._replica.state.definitions  # A snapshot was loaded while the steps were read.
             or self._cluster_clock.now() - x.created_at < FETCH_AGE_MIN_S
         ):
             return found

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import Any, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from node.authorization.tenants import name_of
@@ -41,6 +43,9 @@ from node.language.messages import ControlPlan, StepError, Usage
 
 IsRunning = Callable[[AttemptKey], bool]
 LatestHeartbeat = Callable[[AttemptKey, Attempt], HeartbeatView | None]
+
+_TIMED: Final = frozenset({EntryKind.DONE, EntryKind.FAILED, EntryKind.DEAD})
+_FAILURES: Final = frozenset({EntryKind.ATTEMPT_FAILED, EntryKind.FAILED, EntryKind.DEAD})
 
 
 def nobody_runs(key: AttemptKey) -> bool:
@@ -80,12 +85,17 @@ def view_of(
     steps: bool = False,
     meters: Iterable[PathMeter] = (),
     heartbeats: LatestHeartbeat | None = None,
+    usage: Usage | None = None,
 ) -> ExecutionView:
     """Return the full view of the execution. `final_output` is set once it has completed.
 
     A caller that shows the usage must pass the `meters` of its schema. Steps show their heartbeats only if
-    `heartbeats` is given.
+    `heartbeats` is given. A caller that adds the steps itself passes the `usage` of its `StepReader`.
     """
+    views = None
+    if steps:
+        reader = StepReader(x, plan)
+        views, usage = list(reader.views(is_running, heartbeats)), reader.usage()
     names = plan.step_ids
     outputs = x.outputs
     if len(outputs) == 1:
@@ -99,7 +109,6 @@ def view_of(
             if step in outputs:
                 final = outputs[step]
                 break
-    usage = sum_usages(_attempt_usages(x)) if steps else None
     for meter in meters:
         usage = meter.with_total(x, plan, usage)
     total, done = step_counts(x, plan)
@@ -120,7 +129,7 @@ def view_of(
         steps_total=total,
         steps_done=done,
         calls_total=None if plan.code_step is None else total - 1,
-        steps=step_views(x, plan, is_running, heartbeats) if steps else None,
+        steps=views,
         usage=usage,
         parent=x.parent.id if x.parent is not None else None,
         origin=x.origin,
@@ -188,44 +197,65 @@ def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
     )
 
 
-class _StepDraft:
+class _StepDraft(Struct, gc=False):
     """The mutable state of one step at one loop path, while its view is being built."""
 
-    __slots__ = (
-        "attempt",
-        "error",
-        "finished_at",
-        "heartbeat",
-        "in_doubt",
-        "late_result",
-        "started_at",
-        "status",
-        "usages",
-        "waits_for",
-    )
-
-    def __init__(self) -> None:
-        self.status: StepStatus = "pending"
-        self.attempt = 0
-        self.in_doubt = False
-        self.started_at: float | None = None
-        self.finished_at: float | None = None
-        self.error: StepError | None = None
-        self.waits_for: str | None = None
-        self.usages: list[Usage] = []
-        self.heartbeat: HeartbeatView | None = None
-        self.late_result: LateResultView | None = None
+    status: StepStatus = "pending"
+    attempt: int = 0
+    in_doubt: bool = False
+    started_at: float | None = None
+    finished_at: float | None = None
+    error: StepError | None = None
+    waits_for: str | None = None
+    usages: list[Usage] = []
+    heartbeat: HeartbeatView | None = None
+    late_result: LateResultView | None = None
 
 
-def _attempt_usages(x: Execution) -> Iterator[Usage]:
-    """Yield the resource usage of each past attempt, and of those that are currently waiting."""
-    for entry in x.journal:
-        if entry.usage is not None:
-            yield decode_usage(entry.usage)
-    for scope in scopes_of(x):
-        for attempt in scope.attempts.values():
-            if attempt.used is not None:
-                yield decode_usage(attempt.used)
+_Drafts = defaultdict[tuple[int, tuple[int, ...]], _StepDraft]
+"""The drafts by (step, loop path)."""
+
+
+class StepReader:
+    """Builds the views of an execution's steps. A caller can read a long journal in slices, and pause between them."""
+
+    def __init__(self, x: Execution, plan: ControlPlan) -> None:
+        self._x, self._plan, self._journal, self._status = x, plan, x.journal, x.status
+        self._entries_read = 0
+        self._usage = Usage()
+        self._found: _Drafts = defaultdict(_StepDraft)
+        for segment in plan.segments:
+            if segment.scope == 0:
+                for step in segment.steps:
+                    self._found[step, ()] = _StepDraft()
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the execution has ended, or its journal was rewritten, since the reader was created."""
+        return self._x.journal is not self._journal or self._x.status != self._status
+
+    def read_until(self, end: int) -> None:
+        """Read the journal up to this length."""
+        entries = self._journal[self._entries_read : end]
+        self._entries_read += len(entries)
+        _read_journal(self._x, entries, self._plan, self._found)
+        used = [decode_usage(entry.usage) for entry in entries if entry.usage is not None]
+        self._usage = sum_usages([self._usage, *used])
+
+    def views(self, is_running: IsRunning, heartbeats: LatestHeartbeat | None) -> Iterator[StepView]:
+        """Read the rest, and return the steps as in `step_views`. Call this once.
+
+        Later changes of the execution do not affect the iterator.
+        """
+        self.read_until(len(self._journal))
+        return _finish_views(self._x, self._plan, is_running, heartbeats, self._found)
+
+    def usage(self) -> Usage:
+        """Return the total usage of the past attempts and of the waiting ones. Call `views` first."""
+        attempts = (attempt for scope in scopes_of(self._x) for attempt in scope.attempts.values())
+        return sum_usages(
+            [self._usage, *[decode_usage(each.used) for each in attempts if each.used is not None]]
+        )
 
 
 def step_views(
@@ -236,12 +266,13 @@ def step_views(
     The steps of a loop with a summarized history have the path of the loop itself. The calls of a function are in the
     order in which it made them, and are followed by their compensations.
     """
-    found: dict[tuple[int, tuple[int, ...]], _StepDraft] = {}
-    for segment in plan.segments:
-        if segment.scope == 0:
-            for step in segment.steps:
-                found[(step, ())] = _StepDraft()
-    _read_journal(x, plan, found)
+    return list(StepReader(x, plan).views(is_running, heartbeats))
+
+
+def _finish_views(
+    x: Execution, plan: ControlPlan, is_running: IsRunning, heartbeats: LatestHeartbeat | None, found: _Drafts
+) -> Iterator[StepView]:
+    """Add the current state of the execution to the drafts from its journal, and return their views lazily."""
     _read_attempts(x, plan, is_running, heartbeats, found)
     handlers = {} if x.saga is None else handler_steps(plan)
     if plan.races:
@@ -252,13 +283,13 @@ def step_views(
                 state.status = "cancelled"
     for write in x.retry_state.in_doubt.values() if x.retry_state is not None else ():
         if write.step in plan.step_ids:
-            state = found.setdefault((plan.step_ids.index(write.step), write.path), _StepDraft())
+            state = found[plan.step_ids.index(write.step), write.path]
             state.in_doubt = True
             if state.status == "cancelled" or (state.status == "pending" and (x.status or write.path)):
                 state.status = "outcome_unknown"
     for lost in x.retry_state.lost_writes.values() if x.retry_state is not None else ():
         if (result := lost.result) is not None and lost.step in plan.step_ids:
-            state = found.setdefault((plan.step_ids.index(lost.step), lost.path), _StepDraft())
+            state = found[plan.step_ids.index(lost.step), lost.path]
             value, error = result.outputs.get(lost.output, NIL), result.error
             state.late_result = LateResultView(
                 lost.arrived_at, value, None if error is None else error.message, lost.is_used
@@ -269,7 +300,7 @@ def step_views(
                 state.status = "failed"
     for finding in x.retry_state.findings.values() if x.retry_state is not None and x.status else ():
         if finding.step in plan.step_ids:
-            state = found.setdefault((plan.step_ids.index(finding.step), finding.path), _StepDraft())
+            state = found[plan.step_ids.index(finding.step), finding.path]
             state.status = (
                 "failed" if finding.value is None else "skipped" if finding.is_skip else "completed"
             )
@@ -278,7 +309,7 @@ def step_views(
     if x.calls is not None and plan.code_step is not None:
         found[plan.code_step, ()].started_at = x.calls.started_at  # The journal has only its last turn.
         order.sort(key=lambda key: (len(key[1]), key[1][::-1]))
-    return [
+    return (
         StepView(
             id=plan.step_ids[step],
             type=plan.step_types[step],
@@ -289,7 +320,7 @@ def step_views(
             finished_at=state.finished_at,
             error=state.error,
             waits_for=state.waits_for,
-            usage=sum_usages(state.usages) if state.usages else None,
+            usage=_total_usage(state.usages),
             in_doubt=state.in_doubt,
             phase="" if step not in handlers else "compensation" if handlers[step] else "finally",
             compensates=handlers.get(step, ""),
@@ -300,12 +331,17 @@ def step_views(
         if not path
         or state.late_result is not None
         or state.status != "pending"  # The outcome of such a step was lost when its loop was summarized.
-    ]
+    )
 
 
-def _mark_race_losers(
-    x: Execution, plan: ControlPlan, found: dict[tuple[int, tuple[int, ...]], _StepDraft]
-) -> None:
+def _total_usage(usages: list[Usage]) -> Usage | None:
+    """Return the sum of a step's usages, or None. Most steps have one, with nothing to merge or to omit."""
+    if len(usages) == 1 and not ((only := usages[0]).meters or only.input_hash or only.occupied[1:]):
+        return only
+    return sum_usages(usages) if usages else None
+
+
+def _mark_race_losers(x: Execution, plan: ControlPlan, found: _Drafts) -> None:
     """Show the steps that a race has stopped as cancelled, even after a retry, which does not run them again."""
     root = (segment for segment in plan.segments if segment.scope == 0)
     for segment, phase in zip(root, x.phases, strict=False):
@@ -314,11 +350,10 @@ def _mark_race_losers(
                 found[step, ()].status = "cancelled"
 
 
-def _read_journal(
-    x: Execution, plan: ControlPlan, found: dict[tuple[int, tuple[int, ...]], _StepDraft]
-) -> None:
+def _read_journal(x: Execution, entries: list[JournalEntry], plan: ControlPlan, found: _Drafts) -> None:
     numbers = {id: step for step, id in enumerate(plan.step_ids)}
-    for entry in x.journal:
+    is_terminated = x.status == "terminated"
+    for entry in entries:
         if entry.segment < 0:
             if entry.kind == EntryKind.OPERATION:
                 _read_operation(entry, plan, numbers, found)
@@ -331,10 +366,10 @@ def _read_journal(
                 {now[then]: timings[then] for then in now if then in timings},
             )
         if (usage := measured_usage(entry.usage)) is not None:
-            found.setdefault((steps[-1], entry.path), _StepDraft()).usages.append(usage)
+            found[steps[-1], entry.path].usages.append(usage)
         for step in steps:
-            state = found.setdefault((step, entry.path), _StepDraft())
-            if step in timings and entry.kind in (EntryKind.DONE, EntryKind.FAILED, EntryKind.DEAD):
+            state = found[step, entry.path]
+            if step in timings and entry.kind in _TIMED:
                 start, duration = timings[step]
                 state.status = "completed"
                 state.attempt = entry.attempt
@@ -345,17 +380,14 @@ def _read_journal(
                 state.status = "skipped"
             elif entry.kind == EntryKind.STOPPED and state.status == "pending":
                 state.status = "cancelled"
-            elif entry.kind == EntryKind.SCHEDULED and x.status == "terminated" and state.status == "pending":
+            elif is_terminated and entry.kind == EntryKind.SCHEDULED and state.status == "pending":
                 state.status = "cancelled"  # A later entry may override this.
         if entry.kind == EntryKind.RESOLVED:
-            resolved = found.setdefault((steps[-1], entry.path), _StepDraft())
+            resolved = found[steps[-1], entry.path]
             resolved.status, resolved.finished_at, resolved.waits_for = "completed", entry.at, None
-        if (
-            entry.kind in (EntryKind.ATTEMPT_FAILED, EntryKind.FAILED, EntryKind.DEAD)
-            and entry.error is not None
-        ):
+        if entry.error is not None and entry.kind in _FAILURES:
             blamed = _failed_step(plan, steps, entry.error, entry.path)
-            state = found.setdefault((blamed, entry.path), _StepDraft())
+            state = found[blamed, entry.path]
             state.attempt = entry.attempt
             state.error = entry.error
             if entry.kind == EntryKind.FAILED:
@@ -367,12 +399,12 @@ def _read_operation(
     entry: JournalEntry,
     plan: ControlPlan,
     numbers: dict[str, int],
-    found: dict[tuple[int, tuple[int, ...]], _StepDraft],
+    found: _Drafts,
 ) -> None:
     about = operation_of(entry)
     if about["event"] == PROGRESS:
         for name in numbers.keys() & about["steps"]:
-            state = found.setdefault((numbers[name], entry.path), _StepDraft())
+            state = found[numbers[name], entry.path]
             state.status = "completed" if about["done"] == about["items"] else "running"
     elif about["event"] == "execution_retried":
         root = {step for segment in plan.segments if segment.scope == 0 for step in segment.steps}
@@ -385,12 +417,12 @@ def _read_operation(
         for name in numbers.keys() & about.get("_pending", ()):
             found.get((numbers[name], ()), _StepDraft()).status = "pending"
     elif about["event"] == "step_skipped" and about["step"] in numbers:
-        state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
+        state = found[numbers[about["step"]], entry.path]
         state.status, state.finished_at, state.waits_for = "skipped", entry.at, None
         if about.get("resolved"):
             state.status, state.error = "completed", None
     elif about["event"] == "write_resolved" and about["step"] in numbers:
-        state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
+        state = found[numbers[about["step"]], entry.path]
         state.status, state.finished_at = "completed" if about["took_effect"] else "failed", entry.at
         state.error = None if about["took_effect"] else state.error
 
@@ -406,7 +438,7 @@ def _read_attempts(
     plan: ControlPlan,
     is_running: IsRunning,
     heartbeats: LatestHeartbeat | None,
-    found: dict[tuple[int, tuple[int, ...]], _StepDraft],
+    found: _Drafts,
 ) -> None:
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
@@ -420,16 +452,16 @@ def _read_attempts(
             holder = ""
             if attempt.stop is not None and attempt.stop.by:
                 step, holder = plan.step_ids.index(attempt.stop.step), attempt.stop.by[0]
-            state = found.setdefault((step, scope.path), _StepDraft())
+            state = found[step, scope.path]
             state.attempt = attempt.failures + 1
             state.waits_for = None
             if (usage := measured_usage(attempt.used)) is not None:
-                found.setdefault((steps[-1], scope.path), _StepDraft()).usages.append(usage)
+                found[steps[-1], scope.path].usages.append(usage)
             if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
                 key = (x.id, attempt.segment, scope.path, attempt.number)
                 state.status = "running" if is_running(key) else "queued"
                 if heartbeats is not None and (heartbeat := heartbeats(key, attempt)) is not None:
-                    last = found.setdefault((steps[-1], scope.path), _StepDraft())  # It stands for the task.
+                    last = found[steps[-1], scope.path]  # It stands for the task.
                     last.status, last.attempt, last.heartbeat = state.status, state.attempt, heartbeat
                 continue
             state.status = "waiting"

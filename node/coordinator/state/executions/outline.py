@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 import msgspec
-from msgspec import Raw, Struct
+from msgspec import Raw, Struct, field
 
 from node.coordinator.engine import ExecutionSummary
 from node.coordinator.state.executions.call_history import CallHistory
@@ -31,12 +31,21 @@ class ExecutionOutline(Struct, frozen=True, gc=False):
     def of(cls, x: Execution, summary: ExecutionSummary) -> ExecutionOutline:
         """Return the outline of an execution that has this summary."""
         return cls(
-            x.id, x.number, x.plan, x.tenant, x.workflow_id, x.created_at, x.tags, x.business_key, x.error, summary
+            x.id,
+            x.number,
+            x.plan,
+            x.tenant,
+            x.workflow_id,
+            x.created_at,
+            x.tags,
+            x.business_key,
+            x.error,
+            summary,
         )
 
 
 class _CountedCalls(CallHistory):
-    calls: list[Raw] = []  # type: ignore[assignment]
+    calls: list[Raw] = field(default_factory=list)  # type: ignore[assignment]
     events: Raw = Raw()  # type: ignore[assignment]
 
 

@@ -44,7 +44,7 @@ from node.features.executions.lifecycle.lookup import search_text, with_lookup
 from node.features.executions.lifecycle.openapi import BUSINESS_KEY, DURATION, STARTS_AT
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
-from node.features.executions.lifecycle.rendering import value_renderer
+from node.features.executions.lifecycle.rendering import render_execution, value_renderer
 from node.features.executions.lifecycle.starts import (
     BatchBody,
     StartBatcher,
@@ -214,7 +214,7 @@ async def get_execution(
     execution_id = await execution_id_of(call)
     if not inputs:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
-        body = execution_json(view, await value_renderer(call, view))
+        body = await render_execution(view, await value_renderer(call, view))
         return Reply(body, headers=stale_read_headers(call.node, stale))
     if wait_s:
         with acting_as(replace(call.caller, wants_masks=True)):  # This response is discarded.
@@ -222,7 +222,8 @@ async def get_execution(
     found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
     json_of = await value_renderer(call, found.view, found.inputs or b"")
     inputs_json = b"{}" if found.inputs is None else json_of(found.inputs)
-    body = b'%b,"inputs":%b}\n' % (execution_json(found.view, json_of).removesuffix(b"}\n"), inputs_json)
+    execution = await render_execution(found.view, json_of)
+    body = b'%b,"inputs":%b}\n' % (execution.removesuffix(b"}\n"), inputs_json)
     return Reply(body, headers=stale_read_headers(call.node, stale))
 
 

@@ -31,7 +31,9 @@ class GetExecutionWithInputs(Query[ExecutionWithInputs], frozen=True):
     steps: bool = False
 
     async def execute(self, leader: Coordinator) -> ExecutionWithInputs:
-        x, _ = await leader.executions.live_or_ended(self.execution_id)
+        x, plan = await leader.executions.live_or_ended(self.execution_id)
+        if x.status and self.steps:  # `get` would decode its record again.
+            return ExecutionWithInputs(await leader.executions.view_with_steps(x, plan), x.context)
         return ExecutionWithInputs(
             await leader.executions.get(self.execution_id, steps=self.steps, stale=True), x.context
         )

@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from itertools import batched
 from typing import Final
 
 from node.api.call import Call
-from node.api.responses.render import value_json
+from node.api.responses.render import execution_json, steps_array, value_json
 from node.coordinator.engine import ExecutionView
 from node.features.executions.payloads.background import JsonConverter
 
 ON_LOOP_BYTES_MAX: Final = 256 * 1024
 """The largest total size of the results and inputs that the event loop renders. They take under 10 ms."""
+_STEPS_AT_ONCE: Final = 500  # per event loop iteration, in about 2 ms
+
+
+async def render_execution(view: ExecutionView, json_of: Callable[[bytes], bytes]) -> bytes:
+    """Return the same as `execution_json`, and let other tasks run while many steps are rendered."""
+    parts = []
+    for steps in batched(view.steps or (), _STEPS_AT_ONCE, strict=False):
+        if len(view.steps or ()) > _STEPS_AT_ONCE:
+            await asyncio.sleep(0)
+        parts.append(steps_array(steps)[1:-1])
+    return execution_json(view, json_of, b"[%b]" % b",".join(parts))
 
 
 async def value_renderer(call: Call, view: ExecutionView, inputs: bytes = b"") -> Callable[[bytes], bytes]:
@@ -21,6 +34,8 @@ async def value_renderer(call: Call, view: ExecutionView, inputs: bytes = b"") -
     """
     if sum(map(len, view.node_results.values()), len(inputs)) <= ON_LOOP_BYTES_MAX:
         return value_json
-    values = list(filter(None, (*view.node_results.values(), inputs)))  # The final output is one of the results.
+    values = list(
+        filter(None, (*view.node_results.values(), inputs))
+    )  # The final output is one of the results.
     documents = await call.node.service(JsonConverter).render(values)
     return lambda value: documents.get(value) or value_json(value)

@@ -11,9 +11,11 @@ from msgspec.structs import replace
 
 from node.authorization.tenants import key_of
 from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.reads.views import nobody_runs, summary_of
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings, with_limits
 from node.coordinator.state.effects import FeatureRecord
+from node.coordinator.state.executions import sleeping_rows
 from node.coordinator.state.executions.trigger_origin import UNLIMITED, TriggerOrigin
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
@@ -95,6 +97,29 @@ async def test_only_executions_with_distant_waits_leave_memory_and_a_restart_doe
     assert list(replica.state.executions) == ["signal", "distant", "near", "paused", "running"]
     assert image(replica.state) == before
     assert replica.reloaded() == (["near", "paused", "running"], before)
+
+
+async def test_the_outline_of_a_large_row_is_read_once_until_the_execution_changes(replica, monkeypatch):
+    monkeypatch.setattr(sleeping_rows, "OUTLINES_MAX", 2)
+    for id in "abc":
+        replica.wait(id, context=b"\xda\x40\0" + bytes(0x4000))
+    await replica.flush()
+    executions, read = replica.state.executions, []
+
+    def summarize(x):
+        read.append(x.id)
+        return summary_of(x, PLAN, nobody_runs)
+
+    for id in "abacab":
+        assert executions.sleeping.outline(id, summarize).summary == summary_of(
+            executions[id], PLAN, nobody_runs
+        )
+    assert "".join(read) == "abcb"
+
+    replica.cancel("b")
+    assert executions.sleeping.outline("b", summarize) is None
+    await replica.flush()
+    assert executions.sleeping.outline("b", summarize) is None
 
 
 async def test_nothing_sleeps_while_an_older_release_may_read_the_store(tmp_path):
