@@ -6,7 +6,7 @@ Steps never modify a decoded value, and Python steps receive copies, so tasks ca
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, cast
 
 _ITSELF: Final = object()
 """Replaces a result that is the value itself. Such a cycle would delay the release of its memory."""
@@ -29,5 +29,4 @@ def computed_once[T](compute: Callable[[bytes], T], value: bytes) -> T:
         result = SharedValue(result) if type(result) is bytes else result
         value.results[compute] = _ITSELF if result is value else result
     result = value.results[compute]
-    found: T = value if result is _ITSELF else result
-    return found
+    return cast("T", value if result is _ITSELF else result)
