@@ -276,10 +276,10 @@ async def test_a_redacted_error_code_is_not_a_refusal() -> None:
 async def test_a_storage_failure_is_in_doubt_only_after_the_step_has_run(
     failing: str, in_doubt: bool
 ) -> None:
-    def fail(*_: Any) -> None:
+    def fail(*_: Any, **__: Any) -> None:
         raise PayloadLost("the disk is full")
 
-    payloads = SimpleNamespace(**{"resolve_references": lambda task: task, failing: fail})
+    payloads = SimpleNamespace(**{"resolve_references": lambda task, **_: task, failing: fail})
     assert await outcome(with_step(lambda: 1, payloads), {"type": "mine"}) == ("payload_lost", in_doubt)
 
 
