@@ -17,7 +17,7 @@ from benchmarks.wide.row import Row
 
 async def measure(areas: list[str]) -> bool:
     """Print a Markdown table, and return whether all of its rows meet their targets."""
-    print("| Case | Interface | Time | Baseline | Ratio | Target | Growth |\n" + "| --- " * 7 + "|")
+    print("| Case | Interface | Cost | Baseline | Ratio | Target | Growth |\n" + "| --- " * 7 + "|")
     is_met = True
     for area in areas:
         async for row in import_module(f"benchmarks.wide.{area}").rows():
@@ -30,7 +30,7 @@ def _line(row: Row) -> str:
     cells = [
         row.case if row.is_met else f"**{row.case}**",
         row.interface,
-        f"{row.seconds * 1000:,.2f} ms",
+        f"{row.cost * 1000:,.2f} ms" if row.unit == "s" else f"{row.cost:,.0f} {row.unit}",
         row.baseline,
         f"{row.ratio:.2f}",
         "" if row.target is None else f"{row.target:g}",

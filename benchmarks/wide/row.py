@@ -5,28 +5,30 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from time import perf_counter
+from typing import Literal
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """The time of a case at its full size. `tenth_s` is the time at a tenth of that size, if the case has one."""
+    """The cost of a case at its full size. `tenth` is the cost at a tenth of that size, if the case has one."""
 
     case: str
     interface: str
-    seconds: float
+    cost: float
     baseline: str
-    baseline_s: float
+    baseline_cost: float
     target: float | None = None  # the highest acceptable `ratio`
-    tenth_s: float | None = None
+    tenth: float | None = None
     growth_max: float = 13.0  # the highest acceptable `growth`
+    unit: Literal["s", "MiB"] = "s"  # of all three costs
 
     @property
     def ratio(self) -> float:
-        return self.seconds / self.baseline_s
+        return self.cost / self.baseline_cost
 
     @property
     def growth(self) -> float | None:
-        return None if self.tenth_s is None else self.seconds / self.tenth_s
+        return None if self.tenth is None else self.cost / self.tenth
 
     @property
     def is_met(self) -> bool:
