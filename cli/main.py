@@ -241,7 +241,7 @@ def _report_client_error(error: Exception) -> int:
         click.echo(with_node(next_steps_text(error)), err=True)
         return exits.WAITS
     if isinstance(error, ChangeRequestNotExecuted | ResponseLost):
-        from cli.ui.output import one_line
+        from cli.ui.text import one_line
 
         click.echo(f"Error: {one_line(str(error))}", err=True)
         return exits.NOT_OK

@@ -12,7 +12,8 @@ from cli.approvals.change_request_output import local_time_text
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option, to_unix_time
-from cli.ui.output import age_text, note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import age_text, one_line
 from node.language.request_times import duration_s
 
 

@@ -22,8 +22,9 @@ from cli.common.options import (
     node_option,
     yes_option,
 )
-from cli.ui.output import age_text, count_text, note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_truncated
+from cli.ui.text import age_text, count_text, one_line
 from node.authorization.messages import SANDBOX_NOTE, format_policy_names
 from node.authorization.permissions import ROLES as ROLE_NAMES
 from node.authorization.permissions import Permission

@@ -13,7 +13,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.files import read_bytes
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import age_text, note, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text
 from thaiyyal.api.access.signing import public_key_text
 
 _FILE_BYTES_MAX = 16_384

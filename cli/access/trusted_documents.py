@@ -18,7 +18,8 @@ from cli.common.files import InvalidDocumentFile
 from cli.common.node_calls import call_node
 from cli.common.options import complete_file_path, json_option, node_option
 from cli.graphql.document_files import DocumentFile, read_document
-from cli.ui.output import age_text, note, one_line, print_json, print_table, size_text
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import age_text, one_line, size_text
 from thaiyyal.api.access.control import TrustedDocument
 from thaiyyal.client import ApiError, Client
 

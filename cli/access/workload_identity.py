@@ -15,7 +15,8 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
-from cli.ui.output import note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import one_line
 
 _FOLDER: Final = ".well-known"
 _STATUS: Final = {"next": "published, signs next", "signs": "signs", "old": "published, no longer signs"}

@@ -15,17 +15,11 @@ from cli.analytics.formatting import period_text
 from cli.common.node_calls import call_node
 from cli.common.options import option_group
 from cli.common.time_options import period_option
-from cli.ui.output import (
-    abbreviate_list,
-    age_text,
-    count_text,
-    err_console,
-    note,
-    one_line,
-    strip_control_chars,
-)
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, age_text, count_text, one_line, strip_control_chars
 from thaiyyal.api.analytics.queries import Analytics, JsonObject, Period
 from thaiyyal.client import ApiError, ClientError
+lazy from cli.ui.consoles import err_console
 
 Gaps = Sequence[Mapping[str, str]]
 

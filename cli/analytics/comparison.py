@@ -20,7 +20,8 @@ from cli.analytics.formatting import (
 )
 from cli.analytics.insights import kind_text
 from cli.common.options import json_option, node_option
-from cli.ui.output import abbreviate_list, count_text, note, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import abbreviate_list, count_text
 from thaiyyal.api.analytics.queries import JsonObject, Period
 
 Format = Callable[[float | None], str]

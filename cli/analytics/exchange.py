@@ -20,7 +20,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option
-from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, size_text
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text, one_line, size_text
 from thaiyyal.client import RetrySettings
 
 upload_bytes_max: Final = 256 * 1024 * 1024

@@ -11,7 +11,9 @@ import click
 from rich.cells import cell_len
 from rich.text import Text
 
-from cli.ui.output import one_line, out_console, print_table
+from cli.ui.output import print_table
+from cli.ui.text import one_line
+lazy from cli.ui.consoles import out_console
 
 NO_VALUE: Final = "–"
 _GAP: Final = 2

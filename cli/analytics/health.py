@@ -13,7 +13,7 @@ from cli.analytics.common import gap_text
 from cli.analytics.formatting import seconds_text, share_text
 from cli.analytics.slos import notify_problem, slo_state
 from cli.doctor.findings import HealthFinding, Verdict
-from cli.ui.output import abbreviate_list, count_text, one_line
+from cli.ui.text import abbreviate_list, count_text, one_line
 from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.client import ApiError, Client, ClientError
 

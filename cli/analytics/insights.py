@@ -26,8 +26,9 @@ from cli.analytics.formatting import (
 )
 from cli.common.options import json_option, node_option
 from cli.ui.hints import repeat_command_with
-from cli.ui.output import count_text, note, one_line, print_json
+from cli.ui.output import note, print_json
 from cli.ui.paging import note_limit_reached
+from cli.ui.text import count_text, one_line
 from thaiyyal.api.analytics.queries import JsonObject, Period
 
 KINDS: Final = {

@@ -34,16 +34,8 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_object
 from cli.common.options import InputPairs, complete_file_path, json_option, node_option
-from cli.ui.output import (
-    age_text,
-    count_text,
-    note,
-    one_line,
-    print_json,
-    print_table,
-    report_result,
-    strip_control_chars,
-)
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text, count_text, one_line, strip_control_chars
 from thaiyyal.api.analytics.queries import Analytics, JsonObject, Rows
 from thaiyyal.client import ApiError
 

@@ -21,7 +21,8 @@ from cli.analytics.formatting import (
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.options import json_option, node_option
-from cli.ui.output import age_text, count_text, note, one_line, print_json, report_result
+from cli.ui.output import note, print_json, report_result
+from cli.ui.text import age_text, count_text, one_line
 from node.language.durations import DurationInvalid, parse_duration_or_days
 from node.language.request_times import duration_s
 from thaiyyal.api.analytics.queries import JsonObject

@@ -18,8 +18,9 @@ from cli.analytics.formatting import NO_VALUE, minute_text, print_columns, print
 from cli.common import exits
 from cli.common.files import read_text
 from cli.common.options import InputPairs, complete_file_path, json_option, node_option, parse_pairs
-from cli.ui.output import note, print_json, print_table, strip_control_chars
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_truncated
+from cli.ui.text import strip_control_chars
 from node.language.v2.formats.csv_writing import write_table
 from thaiyyal.api.analytics.queries import Analytics, Rows
 from thaiyyal.files import in_json

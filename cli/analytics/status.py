@@ -11,7 +11,8 @@ from cli.analytics.common import call_analytics
 from cli.analytics.formatting import NO_VALUE, minute_text, print_list
 from cli.analytics.health import check_voters, voter_name
 from cli.common.options import json_option, node_option
-from cli.ui.output import age_text, note, print_json, size_text
+from cli.ui.output import note, print_json
+from cli.ui.text import age_text, size_text
 from thaiyyal.api.analytics.queries import JsonObject
 
 

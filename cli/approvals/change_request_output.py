@@ -12,7 +12,7 @@ from urllib.parse import unquote
 
 import click
 
-from cli.ui.output import json_text, one_line
+from cli.ui.text import json_text, one_line
 from node.language.classification.changes import describe_classification_changes
 from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.client import ApprovalRequired

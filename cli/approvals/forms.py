@@ -11,11 +11,13 @@ from rich.text import Text
 
 from cli.approvals.change_request_output import escape_invisible, local_time_text
 from cli.common.options import InputPairs, apply_declared_types
-from cli.ui.output import age_text, json_text, note, out_console, size_text
+from cli.ui.output import note
+from cli.ui.text import age_text, json_text, size_text
 from thaiyyal.api.approvals.decisions import parse_approval_id
 from thaiyyal.api.approvals.details import DEFAULT_CHOICES, ApprovalDetails, parse_approval_step_id
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.files import File
+lazy from cli.ui.consoles import out_console
 
 _LINES_MAX: Final = 60
 """The most lines printed for one value. `--json` shows the whole value."""

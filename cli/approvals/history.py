@@ -8,8 +8,9 @@ from cli.approvals.change_request_output import escape_invisible
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
-from cli.ui.output import age_text, note, print_json, print_table
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_next_page
+from cli.ui.text import age_text
 
 
 @click.command("history")

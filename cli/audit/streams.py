@@ -15,7 +15,8 @@ from cli.common.files import read_text
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.common.time_options import since_option
-from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text, one_line
 from thaiyyal.api.audit.streams import Stream
 from thaiyyal.client import Client
 

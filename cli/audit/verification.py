@@ -26,7 +26,9 @@ from cli.audit.ca_certificates import read_authorities
 from cli.common import exits
 from cli.common.options import json_option
 from cli.common.time_options import datetime_from_ms
-from cli.ui.output import json_text, live_console, one_line, print_json
+from cli.ui.output import print_json
+from cli.ui.text import json_text, one_line
+lazy from cli.ui.consoles import live_console
 
 if TYPE_CHECKING:
     from node.features.audit.log.verification.common_checks import AuditVerificationError

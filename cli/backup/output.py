@@ -10,7 +10,8 @@ from typing import Any
 import click
 
 from cli.common import exits
-from cli.ui.output import note, print_json, size_text
+from cli.ui.output import note, print_json
+from cli.ui.text import size_text
 
 
 def run_or_exit[T](work: Callable[[], T]) -> T:

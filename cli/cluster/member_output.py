@@ -7,7 +7,8 @@ from typing import Any, Final
 
 from rich.text import Text
 
-from cli.ui.output import COLOURS, abbreviate_list, one_line, range_text
+from cli.ui.statuses import COLOURS
+from cli.ui.text import abbreviate_list, one_line, range_text
 from thaiyyal.api.cluster import Cluster, Member
 
 MEMBER_COLOURS: Final = {

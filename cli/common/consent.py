@@ -9,7 +9,7 @@ import click
 
 from cli.common.options import confirm
 from cli.ui.hints import with_node
-from cli.ui.output import one_line
+from cli.ui.text import one_line
 from thaiyyal.errors import ApiError
 
 CONSENT_REQUIRED: Final = "consent_required"

@@ -15,7 +15,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.cost.report import TENANT_VARIABLE
-from cli.ui.output import age_text, count_text, note, one_line, print_json, range_text
+from cli.ui.output import note, print_json
+from cli.ui.text import age_text, count_text, one_line, range_text
 from thaiyyal.api import cost
 from thaiyyal.client import Client
 

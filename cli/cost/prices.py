@@ -18,7 +18,8 @@ from cli.common.consent import with_consent
 from cli.common.files import InvalidDocumentFile, read_text
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, yes_option
-from cli.ui.output import abbreviate_list, age_text, count_text, note, one_line, print_json, report_result
+from cli.ui.output import note, print_json, report_result
+from cli.ui.text import abbreviate_list, age_text, count_text, one_line
 from node.language.loading.json_positions import TextPosition
 from thaiyyal.api import cost
 from thaiyyal.client import ApiError

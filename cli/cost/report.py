@@ -15,8 +15,9 @@ from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, option_group
 from cli.common.time_options import period_option, to_day
-from cli.ui.output import abbreviate_list, note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_truncated
+from cli.ui.text import abbreviate_list, one_line
 from thaiyyal.api import cost
 from thaiyyal.client import ApiError, Client
 

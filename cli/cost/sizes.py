@@ -11,7 +11,8 @@ from cli.analytics.common import print_freshness, warn_of_gaps
 from cli.analytics.formatting import NO_VALUE, print_columns, print_line, share_text
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import count_text, note, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import count_text
 from node.language.policies.resources import CPU, MEMORY, MEMORY_MAX, cpu_text, memory_text, parse_memory
 from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.client import ApiError

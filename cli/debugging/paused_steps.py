@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from thaiyyal.client import Execution, Step
+from thaiyyal.models import Execution, Step
 
 BREAKPOINT: Final = "breakpoint"
 """The reason code in a `why` response, and the first word of `waits_for`."""

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from cli.common.time_options import datetime_from_ms
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 
 disk_warn_fraction: Final = 0.5
 lost_warn_period: Final = timedelta(days=7)

@@ -7,7 +7,7 @@ from typing import Final
 
 from cli.audit.streams import describe_stream_problems, lag_text, qualified_stream_name
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from thaiyyal.api.audit.streams import Stream
 from thaiyyal.client import ApiError, Client
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import abbreviate_list, one_line
+from cli.ui.text import abbreviate_list, one_line
 from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.client import ApiError, Client
 

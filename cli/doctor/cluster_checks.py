@@ -30,7 +30,7 @@ from cli.doctor.findings import HealthFinding
 from cli.doctor.probes import closed_ports, data_directory, sync_s
 from cli.regions.output import name_text
 from cli.templates import origins
-from cli.ui.output import abbreviate_list, one_line
+from cli.ui.text import abbreviate_list, one_line
 from cli.ui.wait_notices import explained_waits
 from node.cluster.membership.observer import CLOCK_SKEW_S
 from node.features.cluster.health.problems import CERTIFICATE_LEFT_WARN_S, LAG_ENTRIES_WARN

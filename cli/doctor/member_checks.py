@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import one_line
+from cli.ui.text import one_line
 from thaiyyal.api.cluster import MemberHealth
 from thaiyyal.client import ApiError, Client, ClientError
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from cli.doctor.findings import HealthFinding
 from cli.partitions.output import voters_text
-from cli.ui.output import abbreviate_list, one_line
+from cli.ui.text import abbreviate_list, one_line
 from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.client import ApiError, Client
 

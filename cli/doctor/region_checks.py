@@ -15,7 +15,7 @@ from cli.regions.output import (
     undrain_command,
     verdict_line,
 )
-from cli.ui.output import abbreviate_list, age_text, one_line
+from cli.ui.text import abbreviate_list, age_text, one_line
 from node.identity.sites import MAY_BE_CUT_OFF
 from thaiyyal.api.cluster import Member
 from thaiyyal.api.regions import Region, RegionsOverview

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from cli.cluster.member_output import limits_lines, reserved_text
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import abbreviate_list, one_line
+from cli.ui.text import abbreviate_list, one_line
 from node.language.packages.descriptions import deploy_command
 from thaiyyal.api.cluster import Member
 from thaiyyal.api.integrations.packages import Package

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.client import ApiError, Client

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Final
 
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import one_line
+from cli.ui.text import one_line
 from thaiyyal.api.workflows.releases import VersionProblems
 from thaiyyal.client import ApiError, Client
 

@@ -11,11 +11,14 @@ from rich.text import Text
 
 from cli.common import exits
 from cli.common.files import read_object
-from cli.ui.output import abbreviate_list, note, one_line, out_console, plain_table, print_json, value_text
+from cli.ui.output import note, print_json
+from cli.ui.tables import plain_table
+from cli.ui.text import abbreviate_list, one_line, value_text
 from cli.workflows.findings import SourceFile
 from thaiyyal import files
 from thaiyyal.api.editor.test_runs import SampleVerdict, parse_verdict
 from thaiyyal.client import Client
+lazy from cli.ui.consoles import out_console
 
 _STEPS_SHOWN: Final = 60
 

@@ -15,8 +15,11 @@ from cli.common.consent import CONSENT_REQUIRED, RESEND_UNKNOWN, resend_unknown_
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, option_group
 from cli.ui.cleanup_output import cleanup_lines
-from cli.ui.output import one_line, out_console, print_json, status_text
+from cli.ui.output import print_json
+from cli.ui.statuses import status_text
+from cli.ui.text import one_line
 from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted, Client, Execution
+lazy from cli.ui.consoles import out_console
 
 ChangeOutcome = Execution | ApiError | ApprovalRequired | ChangeRequestNotExecuted
 

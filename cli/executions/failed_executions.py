@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from cli.common import exits
 from cli.executions.write_advice import step_iteration_name
-from cli.ui.output import abbreviate_list, note, print_table
+from cli.ui.output import note, print_table
+from cli.ui.text import abbreviate_list
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.models import Write, parse_writes
 

@@ -18,7 +18,8 @@ from cli.common.options import complete_file_path, option_group, parse_pairs, ye
 from cli.debugging.time_travel.command_parser import StepTarget, parse_round_path, parse_step_target
 from cli.debugging.time_travel.formatting import escape_unprintable
 from cli.executions.batch_changes import by_option, reason_option, show_changed
-from cli.ui.output import abbreviate_list, print_json
+from cli.ui.output import print_json
+from cli.ui.text import abbreviate_list
 from thaiyyal.api.executions.forks import ForkOptions, ForkPreview
 from thaiyyal.client import Client, Execution
 from thaiyyal.errors import ApiError

@@ -16,7 +16,7 @@ from cli.common import exits
 from cli.project.layout import Project, find_project
 from cli.project.python_files import StepsInvalid, read_file
 from node.language.packages.pins import NO_PACKAGES, Packages, custom_step_types_in, declared_pins_in
-lazy from cli.ui.output import strip_control_chars
+lazy from cli.ui.text import strip_control_chars
 lazy from node.features.integrations.sources import bundled
 
 if TYPE_CHECKING:

@@ -21,7 +21,8 @@ from cli.executions.local_access import LocalAccess, missing_secret_message, nee
 from cli.executions.local_packages import LocalPackages, unavailable_pin_message
 from cli.executions.local_workers import LocalWorkers, existing_connection_type, local_settings
 from cli.project.layout import Project, find_project
-from cli.ui.output import abbreviate_list, meters_text, note
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, meters_text
 from cli.ui.wait_notices import waiting_for
 from cli.workflows.findings import SourceFile
 from node.api.ids import new_execution_id

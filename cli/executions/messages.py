@@ -19,7 +19,8 @@ from cli.common.options import (
     refuse_rounded_decimals,
 )
 from cli.ui.hints import with_node
-from cli.ui.output import one_line, print_json
+from cli.ui.output import print_json
+from cli.ui.text import one_line
 from thaiyyal.client import ApiError, Client, HandlerRejected, Unreachable, UpdateTimeout
 
 _quiet_s: Final = 1.0

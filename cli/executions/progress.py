@@ -12,22 +12,15 @@ from rich.live import Live
 from cli.common import exits
 from cli.debugging.paused_steps import BREAKPOINT, is_at_breakpoint
 from cli.executions.result_files import print_save_hint
-from cli.ui.output import (
-    StepBoard,
-    StepCount,
-    err_console,
-    event_line,
-    event_object,
-    live_console,
-    note,
-    one_line,
-    print_execution,
-    print_json,
-    print_json_line,
-)
+from cli.ui.event_output import event_line, event_object
+from cli.ui.execution_output import StepCount, print_execution
+from cli.ui.output import note, print_json, print_json_line
+from cli.ui.step_board import StepBoard
+from cli.ui.text import one_line
 from cli.ui.wait_notices import WaitNotices
 from thaiyyal.client import Client, Event, Execution
 from thaiyyal.errors import ClientError
+lazy from cli.ui.consoles import err_console, live_console
 
 _REFUSALS_SHOWN = 5
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from cli.common import exits
-from cli.ui.output import note, size_text
+from cli.ui.output import note
+from cli.ui.text import size_text
 from thaiyyal.client import Execution
 from thaiyyal.files import File
 

@@ -10,7 +10,7 @@ import click
 
 from cli.common.node_calls import FAIL_FAST, call_node
 from cli.ui.hints import with_node
-from cli.ui.output import abbreviate_list, one_line
+from cli.ui.text import abbreviate_list, one_line
 from thaiyyal.client import ApiError, Client, ClientError
 from thaiyyal.models import Write, parse_writes
 

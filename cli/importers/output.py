@@ -12,9 +12,10 @@ from typing import Final
 
 from cli.common import exits
 from cli.ui.hints import with_program_name
-from cli.ui.output import one_line, out_console
+from cli.ui.text import one_line
 from node.features.importers.converters.engines import ENGINES
 from node.features.importers.converters.report import ImportPrerequisite, ImportResult, schedule_path
+lazy from cli.ui.consoles import out_console
 
 _HEADINGS: Final = {"not_carried_over": "Not carried over", "different": "Different"}
 

@@ -15,7 +15,8 @@ from typing import Final
 
 from cli.integrations.package_upload import using_index
 from cli.integrations.uv_project import UvProject
-from cli.ui.output import abbreviate_list, note
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list
 from node.features.integrations.packages.machines import own_machine
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
 from node.features.integrations.sources.index_settings import read_pip_settings, uv_configured_indexes

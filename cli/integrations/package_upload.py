@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 
 from cli.common import exits
 from cli.common.node_calls import call_node
-from cli.ui.output import abbreviate_list, count_text, note, size_text, strip_control_chars
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, count_text, size_text, strip_control_chars
 from cli.ui.wait_notices import waiting_for
 from node.features.integrations.sources import bundled
 from thaiyyal import Client

@@ -11,7 +11,7 @@ import click
 
 from cli.common.node_calls import call_node
 from cli.common.options import parse_workflow_ref
-from cli.ui.output import one_line
+from cli.ui.text import one_line
 from thaiyyal.client import ApiError, Client
 
 _OPTION_NAMES: Final = {"every_s": "--every", "by_key": "--by", "last_s": "--last", "numbers": "NUMBER"}

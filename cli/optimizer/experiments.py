@@ -15,7 +15,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.options import json_option, node_option
 from cli.optimizer import output
 from cli.optimizer.common import NUMBER, call_optimizer, command_line, workflow_argument
-from cli.ui.output import note, one_line, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import one_line
 from cli.workflows.releases import by_option, every_option, min_option, read_shares, reason_option
 from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.client import Client

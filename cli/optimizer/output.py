@@ -10,8 +10,9 @@ from typing import Final
 from rich.cells import cell_len
 
 from cli.analytics.formatting import print_line
-from cli.ui.output import age_text, count_text, one_line, out_console
+from cli.ui.text import age_text, count_text, one_line
 from thaiyyal.api.analytics.queries import JsonObject
+lazy from cli.ui.consoles import out_console
 
 _HEADINGS: Final = ("#", "CHANGE", "PROMISES (90 %)", "EVIDENCE")
 _outcomes_shown_max: Final = 5

@@ -17,7 +17,8 @@ import click
 
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes, text_of
-from cli.ui.output import abbreviate_list, note, one_line, strip_control_chars
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, one_line, strip_control_chars
 from cli.workflows.definition_files import check_workflow, form_of
 from cli.workflows.folder_files import file_names, id_of
 from node.language.loading.source import SourceInvalid, WorkflowSource, read_source

@@ -18,7 +18,8 @@ from cli.optimizer import output
 from cli.optimizer.common import NUMBER, call_optimizer, command_line, workflow_argument
 from cli.optimizer.patch_files import patch_for, print_patch
 from cli.ui.hints import with_node
-from cli.ui.output import age_text, count_text, note, one_line, print_json, report_result, strip_control_chars
+from cli.ui.output import note, print_json, report_result
+from cli.ui.text import age_text, count_text, one_line, strip_control_chars
 from cli.workflows.definition_files import code_of, payload_tree
 from cli.workflows.diff_and_merge import change_lines, print_lines
 from node.language.versions.difference import diff_definitions

@@ -20,7 +20,8 @@ from cli.common.files import read_workflow_file
 from cli.common.options import DurationParam, complete_file_path, json_option, node_option
 from cli.optimizer.common import NUMBER, call_optimizer, workflow_argument
 from cli.optimizer.output import print_labeled
-from cli.ui.output import count_text, print_json
+from cli.ui.output import print_json
+from cli.ui.text import count_text
 from cli.workflows.definition_files import check_workflow
 from thaiyyal.api.analytics.queries import JsonObject
 

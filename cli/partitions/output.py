@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from cli.ui.output import count_text, print_table, size_text
+from cli.ui.output import print_table
+from cli.ui.text import count_text, size_text
 from thaiyyal.api.partitions import ClusterPartition, Tenant
 
 _SURVIVES: Final = {"region": "a region", "node": "a node", "nothing": "nothing"}

@@ -14,9 +14,11 @@ from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, yes_option
 from cli.privacy.erasure import run_scrub, scrub_text
-from cli.ui.output import note, one_line, out_console, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import one_line
 from thaiyyal._transport.decoding import encode
 from thaiyyal.api.privacy.classification import Classification, ReencryptionResult
+lazy from cli.ui.consoles import out_console
 
 
 def _classes(

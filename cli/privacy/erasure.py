@@ -30,8 +30,9 @@ from cli.common.options import (
 )
 from cli.privacy.retention import class_command, format_counts, hold_command
 from cli.ui import wait_notices
-from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
+from cli.ui.text import age_text, one_line
 from thaiyyal._transport.decoding import encode
 from thaiyyal.api.privacy.erasure import Erasure, ErasureCounts, ErasurePreview, Scrub
 from thaiyyal.client import Client

@@ -11,8 +11,9 @@ from cli.common.approval_options import change_request_options
 from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, cursor_option, json_option, node_option, yes_option
-from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
+from cli.ui.text import age_text, one_line
 from thaiyyal._transport.decoding import encode
 from thaiyyal.api.privacy.erasure import DataClass, LegalHold
 

@@ -14,10 +14,12 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
-from cli.ui.output import live_console, note, one_line, print_json, print_table, size_text
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_next_page
+from cli.ui.text import one_line, size_text
 from thaiyyal.api.privacy.subject_requests import JsonObject, ProgressCallback
 from thaiyyal.client import Client
+lazy from cli.ui.consoles import live_console
 
 _NO_ID: Final = "(a workflow without an id)"
 _SUBTOTAL_LABELS: Final = {

@@ -18,7 +18,7 @@ from cli.integrations.missing_wheels import (
 from cli.integrations.project_wheels import IndexOptions
 from cli.integrations.uv_project import read_project
 from cli.project.dependencies import Dependencies
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from cli.workflows.folder_plan import ResourceItem
 from node.features.integrations.sources.errors import SourceUnusable
 from thaiyyal.api.integrations.packages import Package

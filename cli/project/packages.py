@@ -19,7 +19,7 @@ from cli.project.files import ProjectFiles
 from cli.project.missing_wheels import plan_missing_wheels
 from cli.project.python_files import StepsInvalid
 from cli.project.steps_package import CodePackage
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from cli.workflows.definition_files import payload_tree
 from cli.workflows.diff_and_merge import with_packages
 from cli.workflows.folder_files import WorkflowFile

@@ -17,7 +17,7 @@ from msgspec import json
 from cli.project.config import DeclaredBudget, DeclaredConnection
 from cli.project.files import ProjectFiles, ResourceFile, RulesFile, ScheduleContent
 from cli.project.packages import ProjectPackages
-from cli.ui.output import abbreviate_list, value_text
+from cli.ui.text import abbreviate_list, value_text
 from cli.workflows.definition_files import payload_tree
 from cli.workflows.folder_deletions import plan_deletions
 from cli.workflows.folder_owners import ResourceOwners

@@ -11,7 +11,7 @@ from cli.common import exits
 from cli.project.files import ProjectFiles, read_project
 from cli.project.layout import Project
 from cli.project.plan import plan_project
-from cli.ui.output import one_line
+from cli.ui.text import one_line
 from cli.workflows.folder_apply import PlanApplier
 from cli.workflows.folder_plan import FolderSyncOptions, PlanItem, ResourceItem, describe_missing_secret
 from cli.workflows.registered_definitions import RegisteredDefinitions

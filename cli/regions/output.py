@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from cli.cluster.member_output import NO_REGION
-from cli.ui.output import one_line, range_text
+from cli.ui.text import one_line, range_text
 
 if TYPE_CHECKING:
     from thaiyyal.api.regions import Drill, Region, RegionDrain, RegionsOverview

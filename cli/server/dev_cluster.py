@@ -35,7 +35,8 @@ from cli.server.cluster_options import has_identity
 from cli.server.processes import START_NODE, log_line, log_tail, node_environment, parent_death_hook
 from cli.server.settings import hide_password
 from cli.ui.hints import with_node
-from cli.ui.output import err_console, note, out_console, plain_table
+from cli.ui.output import note
+from cli.ui.tables import plain_table
 from cli.ui.wait_notices import waiting_for
 from node.identity.site_file import load_site
 from node.identity.sites import NO_SITE, Site
@@ -43,6 +44,7 @@ from node.system.addresses import format_address, is_wildcard, port_is_free
 from raft.files import DataDirectoryLocked, DirectoryLock
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import ApiError, Client, ClientError
+lazy from cli.ui.consoles import err_console, out_console
 
 nodes_max: Final = 32
 # On a busy machine, a node needs many seconds to import its code, open its log and start its runners.

@@ -25,13 +25,15 @@ from cli.server.config_file import ConfigInvalid
 from cli.server.dev_cluster import DevCluster
 from cli.server.dev_options import Values, project_values
 from cli.ui.hints import with_program_name
-from cli.ui.output import abbreviate_list, note, out_console, strip_control_chars
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, strip_control_chars
 from cli.workflows.definition_files import form_of
 from cli.workflows.folder_files import declared_id, id_of
 from cli.workflows.parsed_files import parse_file
 from cli.workflows.registered_definitions import RegisteredDefinitions
 from thaiyyal._transport.credentials import find_local_access
 from thaiyyal.client import Client, ClientError
+lazy from cli.ui.consoles import out_console
 
 POLL_S: Final = 0.15
 """The interval between scans of the files. Polling also works on network and container mounts, unlike inotify."""

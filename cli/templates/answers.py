@@ -12,7 +12,8 @@ import msgspec
 from cli.common import exits
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
-from cli.ui.output import json_text, note, one_line
+from cli.ui.output import note
+from cli.ui.text import json_text, one_line
 from node.features.templates.format.parameters import (
     AnswersInvalid,
     TemplateParameter,

@@ -10,8 +10,9 @@ import click
 from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
-from cli.ui.output import json_text, note, one_line, print_json, print_table, strip_control_chars, value_text
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_next_page
+from cli.ui.text import json_text, one_line, strip_control_chars, value_text
 from thaiyyal.api.templates.calls import JsonObject
 
 template_argument = click.argument("name", metavar="[CATALOGUE/]TEMPLATE")

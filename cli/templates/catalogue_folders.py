@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cli.common import exits
-from cli.ui.output import abbreviate_list, note, one_line
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, one_line
 from node.features.templates.folder import read_catalogue_files, read_file
 from node.features.templates.format.editions import REBUILD_INDEX_HINT
 from node.features.templates.format.index import (

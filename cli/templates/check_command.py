@@ -19,7 +19,8 @@ from click.core import ParameterSource
 from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import note, one_line, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import one_line
 from thaiyyal.api.templates.calls import JsonObject
 from thaiyyal.client import ApiError
 

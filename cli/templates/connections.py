@@ -11,7 +11,8 @@ import click
 from cli.common.node_calls import call_node
 from cli.integrations.connection_fields import is_secret, read_connection_fields
 from cli.templates.packages import is_cluster_admin
-from cli.ui.output import note, one_line, value_text
+from cli.ui.output import note
+from cli.ui.text import one_line, value_text
 from thaiyyal.api.integrations.connections import ConnectionType
 from thaiyyal.client import ApiError
 

@@ -13,7 +13,8 @@ from cli.common.node_calls import call_node
 from cli.templates.browse import short_name
 from cli.templates.connections import prompt_new_connection
 from cli.templates.packages import add_packages, add_packages_hint, describe_package_source, is_cluster_admin
-from cli.ui.output import note, one_line
+from cli.ui.output import note
+from cli.ui.text import one_line
 from thaiyyal import Client
 from thaiyyal.api.templates.calls import JsonObject
 from thaiyyal.client import ApiError

@@ -16,7 +16,8 @@ from cli.common.node_calls import call_node
 from cli.editor.sample_runs import read_sample_file
 from cli.templates.check_command import run_sample_quietly
 from cli.templates.publish_options import PublishOptions
-from cli.ui.output import abbreviate_list, json_text, note, one_line
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, json_text, one_line
 from node.features.editor.test_runs.planning.sample_definition import load_with_placeholders
 from node.features.templates.format.parameters import path_in, value_at
 from node.features.templates.format.publishing.draft import TemplateDraft, slug_of

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from cli.doctor.findings import HealthFinding
-from cli.ui.output import abbreviate_list, one_line
+from cli.ui.text import abbreviate_list, one_line
 from thaiyyal.api.templates.calls import JsonObject
 from thaiyyal.client import ApiError, Client
 

@@ -23,7 +23,8 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.integrations.package_upload import add_package
 from cli.templates.browse import fetch_template, full_name, short_name, template_argument
-from cli.ui.output import note, one_line, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import one_line
 from node.features.integrations.sources.bundled_wheels import build_bundled_wheel
 from node.features.templates.format.requirements import FIRST_PARTY_PREFIX, PACKAGE_REQUIREMENT
 from thaiyyal import Client

@@ -22,7 +22,8 @@ from cli.templates.catalogue_folders import CatalogueIndexResult, write_catalogu
 from cli.templates.check_command import NodeVaultScanner, hidden_files, print_findings, run_sample_quietly
 from cli.templates.new_samples import SampleCollector, to_plain_json, value_lines
 from cli.templates.publish_options import PublishOptions
-from cli.ui.output import abbreviate_list, note, one_line, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import abbreviate_list, one_line
 from cli.workflows.definition_files import code_of
 from node.features.templates.folder import read_template_files
 from node.features.templates.format.index import PACKAGES, SIGNATURE, CatalogueRefused, CatalogueSizeCounter

@@ -8,7 +8,8 @@ from typing import Any
 
 from cli.common.files import file_bytes_max, read_bytes, text_of
 from cli.common.options import missing_inputs
-from cli.ui.output import note, one_line
+from cli.ui.output import note
+from cli.ui.text import one_line
 from cli.workflows.definition_files import form_of, payload_tree, write_preserving_line_endings
 from node.language.loading.source import SourceInvalid, read_source
 from node.language.versions.layout import as_json, format_json_like, parse_tree

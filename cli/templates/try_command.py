@@ -13,7 +13,8 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.templates.answers import parameter_option, parameters_in, read_answers
 from cli.templates.browse import fetch_template, full_name, short_name, template_argument
-from cli.ui.output import note, one_line, print_json, value_text
+from cli.ui.output import note, print_json
+from cli.ui.text import one_line, value_text
 from thaiyyal.api.templates.calls import JsonObject
 from thaiyyal.client import ApiError
 

@@ -32,7 +32,8 @@ from cli.templates.missing_requirements import (
 from cli.templates.origins import state_text
 from cli.templates.results import print_run_hint, register_line, schedule_line, write_workflow
 from cli.templates.use_command import UseOptions, called_templates, create_called_workflow
-from cli.ui.output import note, one_line, print_json, print_table, value_text
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import one_line, value_text
 from cli.workflows.definition_files import normalized_tree, payload_tree
 from cli.workflows.diff_and_merge import change_lines, print_lines
 from node.language.versions.difference import ABSENT, DefinitionChange, diff_definitions

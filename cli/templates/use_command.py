@@ -30,7 +30,8 @@ from cli.templates.missing_requirements import (
 )
 from cli.templates.results import print_run_hint, register_line, schedule_line, write_workflow
 from cli.templates.try_command import outcome_lines, run_template_sample
-from cli.ui.output import json_text, note, one_line, print_json, value_text
+from cli.ui.output import note, print_json
+from cli.ui.text import json_text, one_line, value_text
 from thaiyyal.api.templates.calls import JsonObject, TemplateUseOptions
 from thaiyyal.client import ApiError
 

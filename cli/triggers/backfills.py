@@ -15,7 +15,9 @@ from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.common.time_options import last_moment_before, period_option, to_absolute
 from cli.triggers.arguments import call_with_advice, name_argument
 from cli.triggers.schedule_output import clock_text
-from cli.ui.output import age_text, note, print_json, print_table, report_result, status_text
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.statuses import status_text
+from cli.ui.text import age_text
 from thaiyyal.api.triggers.schedules import Backfill
 from thaiyyal.client import Client
 

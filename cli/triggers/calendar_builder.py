@@ -18,7 +18,7 @@ import click
 from cli.common import exits
 from cli.triggers.ics_events import ClosedPeriod, to_minutes
 from cli.triggers.ics_files import read_closures
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from node.features.triggers.recurrence.calendar import CLOSED_MAX, WHY_CHARS_MAX
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.time_zones import zone_of

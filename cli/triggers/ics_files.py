@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, NoReturn
 from cli.common import exits
 from cli.common.files import file_bytes_max, file_value
 from cli.triggers.ics_events import PROPERTIES, ClosedPeriod, IcsEvent, InvalidIcsEvent, read_event, wall_time
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from node.language.loading.source import HAS_ZERO_BYTES, SAVE_AS_UTF8
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.time_zones import zone_of

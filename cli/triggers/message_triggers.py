@@ -13,7 +13,8 @@ import click
 from cli.common.approval_options import change_request_options
 from cli.common.options import json_option, node_option
 from cli.triggers.arguments import call_with_advice, name_argument
-from cli.ui.output import age_text, note, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text
 from cli.ui.wait_notices import waiting_for
 from thaiyyal.api.triggers.message_triggers import DryRunStart, MessageTriggerStatus, Partition
 from thaiyyal.api.triggers.schedules import Schedule

@@ -8,7 +8,8 @@ from typing import Any
 
 from rich.text import Text
 
-from cli.ui.output import COLOURS, age_text
+from cli.ui.statuses import COLOURS
+from cli.ui.text import age_text
 from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime, ScheduleLogEntry
 
 _COLOURS = {**COLOURS, "missed": "red", "refused": "red"}

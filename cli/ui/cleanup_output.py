@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from thaiyyal.client import CleanupStep, Event, Execution
+from thaiyyal.models import CleanupStep, Event, Execution
 
 _SHOWN_MAX: Final = 10
 

@@ -48,7 +48,7 @@ class WaitNotices:
     def show(self, key: Hashable, text: str, to_change: str = "") -> None:
         """Print a notice and its remedy, unless a notice with this key was printed."""
         # `start` imports this module, and must not load rich or the client.
-        from cli.ui.output import one_line
+        from cli.ui.text import one_line
 
         if key in self._printed:
             return

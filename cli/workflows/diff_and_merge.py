@@ -24,7 +24,7 @@ from cli.common.files import (
 )
 from cli.common.node_calls import call_node
 from cli.common.options import complete_file_path, json_option, node_option, parse_workflow_ref
-from cli.ui.output import abbreviate_list, is_unicode_output, one_line, strip_control_chars
+from cli.ui.text import abbreviate_list, is_unicode_output, one_line, strip_control_chars
 from cli.workflows.definition_files import (
     check_workflow,
     form_of,

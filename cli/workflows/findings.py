@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from cli.common import exits
 from node.language.loading.source import WorkflowSource
-lazy from cli.ui.output import note, one_line
+lazy from cli.ui.output import note
+lazy from cli.ui.text import one_line
 lazy from thaiyyal.errors import ApiError
 
 _DEFINITION_PATH: Final = re.compile(r"(?:nodes|edges|policy)\b")

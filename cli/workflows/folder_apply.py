@@ -7,7 +7,8 @@ from typing import Any
 
 from cli.approvals.change_request_output import next_steps_text, print_pending_approval
 from cli.common import exits
-from cli.ui.output import abbreviate_list, note, one_line
+from cli.ui.output import note
+from cli.ui.text import abbreviate_list, one_line
 from cli.workflows.folder_files import exit_on_problems
 from cli.workflows.folder_owners import record_owner
 from cli.workflows.folder_plan import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from graphlib import CycleError, TopologicalSorter
 
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from cli.workflows.folder_plan import FolderSyncItem, FolderSyncOptions, PlanItem, SyncPlan
 from node.language.versions.calls import find_sub_workflow_calls
 from thaiyyal.client import Client

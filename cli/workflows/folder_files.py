@@ -24,7 +24,7 @@ from cli.common.files import InvalidDocumentFile, checked_source, file_bytes_max
 from cli.common.node_labels import with_node_labels
 from cli.project.layout import find_project
 from cli.project.project_sources import workflow_folder_files
-from cli.ui.output import one_line
+from cli.ui.text import one_line
 from cli.workflows.definition_files import check_workflow, form_of, is_workflow, normalized_tree
 from cli.workflows.findings import SourceFile
 from cli.workflows.parsed_files import ParsedFile, parse_file

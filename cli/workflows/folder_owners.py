@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from cli.workflows.folder_plan import FolderSyncItem, FolderSyncOptions, PlanItem, SyncPlan
 from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.project import ProjectResource

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, Final, Literal, NamedTuple
 
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from cli.workflows.definition_files import code_of, payload_tree
 from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
 from cli.workflows.folder_files import (

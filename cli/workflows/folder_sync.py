@@ -23,7 +23,8 @@ from cli.common.read_options import require_strong_reads
 from cli.project.config import read_config
 from cli.project.layout import PROJECT_FILE, Project, find_project
 from cli.ui.hints import with_node
-from cli.ui.output import abbreviate_list, note, one_line, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import abbreviate_list, one_line
 from cli.workflows.definition_files import (
     check_workflow,
     code_of,

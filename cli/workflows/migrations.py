@@ -12,7 +12,8 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
-from cli.ui.output import age_text, note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import age_text, one_line
 from thaiyyal._transport.decoding import encode
 from thaiyyal.api.workflows.migrations import Migration
 from thaiyyal.client import Client

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final
 
-from cli.ui.output import age_text, one_line
+from cli.ui.text import age_text, one_line
 from thaiyyal.api.workflows.releases import CanaryStatistics, LabelMove, Release, VersionUsage, WorkflowLabels
 from thaiyyal.models import Compatibility
 

@@ -13,7 +13,8 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option, parse_workflow_ref
-from cli.ui.output import age_text, note, one_line, out_console, print_json, print_table
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import age_text, one_line
 from cli.workflows.release_output import (
     compatibility_lines,
     label_lines,
@@ -25,6 +26,7 @@ from cli.workflows.release_output import (
 from thaiyyal.api.workflows.names import LIVE
 from thaiyyal.api.workflows.releases import WorkflowLabels
 from thaiyyal.client import Client, ClientError
+lazy from cli.ui.consoles import out_console
 
 _POLL_INTERVAL_S: Final = 1.0
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cli.ui.output import json_text, value_text
+from cli.ui.text import json_text, value_text
 from tests.transcripts import transcribed
 from thaiyyal import File
 from thaiyyal.files import from_json, to_json

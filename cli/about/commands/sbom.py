@@ -13,7 +13,8 @@ import click
 
 from cli.common.node_calls import call_node
 from cli.common.options import always_json_option, node_option
-from cli.ui.output import note, one_line, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import one_line
 
 PARENT = "cluster"
 

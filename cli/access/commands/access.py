@@ -20,7 +20,8 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
-from cli.ui.output import age_text, note, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text
 from thaiyyal._transport.credentials import read_local_access
 from thaiyyal._transport.endpoints import EndpointResolver
 from thaiyyal.api.access.control import ApiToken

@@ -40,23 +40,17 @@ from cli.common.options import (
     parse_pairs,
 )
 from cli.common.read_options import why_option
-from cli.ui.output import (
-    age_text,
-    note,
-    one_line,
-    out_console,
-    print_execution,
-    print_json,
-    print_table,
-    report_result,
-)
+from cli.ui.execution_output import print_execution
+from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.paging import note_truncated
+from cli.ui.text import age_text, one_line
 from cli.ui.wait_notices import waiting_for
 from thaiyyal._transport.paging import Listing
 from thaiyyal.api.approvals.decisions import Approval, ChangeRequest, parse_approval_id
 from thaiyyal.api.approvals.details import ApprovalDetails, parse_approval_step_id
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.files import File
+lazy from cli.ui.consoles import out_console
 
 SECTION = "Operate"
 ORDER = 20

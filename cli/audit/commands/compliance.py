@@ -23,7 +23,8 @@ from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import datetime_from_ms, period_option, to_day
-from cli.ui.output import note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import one_line
 
 PARENT = "audit"
 

@@ -36,11 +36,13 @@ from rich.progress import (
 from cli.backup.output import print_summary, run_or_exit
 from cli.common import exits
 from cli.common.options import json_option, node_option, partition_option
-from cli.ui.output import live_console, note, one_line
+from cli.ui.output import note
+from cli.ui.text import one_line
 from cli.ui.wait_notices import explained_waits
 from node.system.disk import sync_path
 from thaiyyal.api.backup import FAILURE_MARK
 from thaiyyal.client import Client, ClientError
+lazy from cli.ui.consoles import live_console
 
 PARENT = "cluster"
 

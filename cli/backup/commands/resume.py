@@ -23,7 +23,8 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, partition_option, yes_option
-from cli.ui.output import count_text, note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import count_text, one_line
 
 if TYPE_CHECKING:
     from thaiyyal.api.cluster import ClusterPause, PendingPeriod, PendingWrites

@@ -26,7 +26,8 @@ from cli.common.approval_options import change_request_options_with, current_app
 from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option, yes_option
-from cli.ui.output import note, one_line, print_json, range_text
+from cli.ui.output import note, print_json
+from cli.ui.text import one_line, range_text
 from node.system.addresses import is_loopback, parse_address
 from thaiyyal.api.cluster import Member
 from thaiyyal.client import Client

@@ -37,7 +37,8 @@ from cli.cluster.member_output import (
 )
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import note, one_line, print_json, print_table
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import one_line
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import Client
 

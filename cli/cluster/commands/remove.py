@@ -21,7 +21,8 @@ from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.regions.output import remarks
-from cli.ui.output import note, one_line, print_json
+from cli.ui.output import note, print_json
+from cli.ui.text import one_line
 from thaiyyal.errors import ApiError, Unreachable
 
 PARENT = "cluster"

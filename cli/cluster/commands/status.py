@@ -19,10 +19,12 @@ from cli.common.options import json_option, node_option
 from cli.partitions.output import print_partitions
 from cli.regions.output import status_line, verdict_style
 from cli.ui.hints import with_node
-from cli.ui.output import note, one_line, out_console, print_json, print_table, value_text
+from cli.ui.output import note, print_json, print_table
+from cli.ui.text import one_line, value_text
 from node.schema.feature_levels import LEVEL_0_24
 from thaiyyal.api.cluster import Cluster, PausedPartition
 from thaiyyal.client import ApiError, Unreachable
+lazy from cli.ui.consoles import out_console
 
 SECTION = "Everyday commands"
 ORDER = 100

@@ -14,7 +14,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
 from cli.server.region_options import read_region
-from cli.ui.output import age_text, note, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text
 from node.identity.sites import NO_SITE, Site
 from node.system.addresses import is_loopback, parse_address, port_is_free
 from thaiyyal.api.cluster import JoinToken, Member

@@ -30,10 +30,12 @@ from cli.cluster.member_output import (
 )
 from cli.common.node_calls import FAIL_FAST, call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import live_console, note, out_console, plain_table, print_json
+from cli.ui.output import note, print_json
+from cli.ui.tables import plain_table
 from cli.ui.wait_notices import explained_waits
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import ApiError, Client, ClientError
+lazy from cli.ui.consoles import live_console, out_console
 
 PARENT = "cluster"
 

@@ -28,20 +28,13 @@ from cli.common.options import (
 from cli.common.read_options import why_option
 from cli.executions.batch_changes import change_each, report_unchanged, with_retry_consent
 from cli.executions.write_advice import write_lines
-from cli.ui.output import (
-    age_text,
-    note,
-    out_console,
-    print_json,
-    print_json_line,
-    print_table,
-    status_text,
-    strip_control_chars,
-    value_text,
-)
+from cli.ui.output import note, print_json, print_json_line, print_table
 from cli.ui.paging import note_limit_reached, note_next_page
+from cli.ui.statuses import status_text
+from cli.ui.text import age_text, strip_control_chars, value_text
 from thaiyyal.api.dead_letters import DeadLetter, DeadLetterBulkResult, DeadLetterGroup
 from thaiyyal.client import Client, Execution
+lazy from cli.ui.consoles import out_console
 
 SECTION = "Operate"
 ORDER = 30

@@ -22,9 +22,10 @@ from cli.debugging.paused_steps import clock_text
 from cli.debugging.time_travel.formatting import caret_lines, escape_unprintable, format_step
 from cli.executions.batch_changes import by_option, reason_option, show_changed
 from cli.executions.forks import iteration_option
-from cli.ui.output import note, out_console, print_json, print_table
+from cli.ui.output import note, print_json, print_table
 from thaiyyal.api.debugging.breakpoints import Breakpoint
 from thaiyyal.client import ApiError, Execution
+lazy from cli.ui.consoles import out_console
 
 PARENT = "debug"
 

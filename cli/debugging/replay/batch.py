@@ -29,13 +29,15 @@ from cli.debugging.replay.options import (
 from cli.debugging.replay.summary import left_out_lines, summary_lines
 from cli.debugging.replay.tally import ReplayTally
 from cli.debugging.time_travel.formatting import escape_unprintable
-from cli.ui.output import note, out_console, strip_control_chars
+from cli.ui.output import note
+from cli.ui.text import strip_control_chars
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.runners.messages import ReplayJobResult, ReplayRunnerSetup
 from node.features.debugging.replay.runners.pool import ReplayParameters, ReplayRunnerPool
 from node.features.debugging.replay.runners.runner import RunnerFailed
 from node.worker.settings import slots_auto
 from thaiyyal.client import Client, ClientError
+lazy from cli.ui.consoles import out_console
 
 
 def replay_all(options: ReplayOptions, addresses: list[str], *, as_json: bool) -> int:

@@ -13,8 +13,9 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from cli.debugging.replay.bundle_sources import ReplayTarget
 from cli.debugging.replay.tally import OUTCOMES, ReplayTally
-from cli.ui.output import live_console, printable_json
+from cli.ui.output import printable_json
 from node.features.debugging.replay.runners.messages import Isolation, ReplayJobResult
+lazy from cli.ui.consoles import live_console
 
 
 class ReplayJsonWriter:

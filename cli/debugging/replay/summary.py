@@ -9,7 +9,7 @@ from rich.cells import cell_len
 
 from cli.debugging.replay.tally import ReplayOutcomeGroup, ReplayTally
 from cli.debugging.time_travel.formatting import escape_unprintable
-from cli.ui.output import abbreviate_list, count_text, value_text
+from cli.ui.text import abbreviate_list, count_text, value_text
 from node.features.debugging.replay.runners.messages import Isolation
 from node.features.debugging.replay.verdicts import (
     FieldDifference,

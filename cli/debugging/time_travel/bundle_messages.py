@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from cli.debugging.time_travel.formatting import escape_unprintable
-from cli.ui.output import abbreviate_list, size_text
+from cli.ui.text import abbreviate_list, size_text
 from node.api.responses.render import time_text
 from node.coordinator.state.executions.execution import decode_execution
 from node.features.debugging.bundles.format.bundle import ALL_VALUES, DebugBundle

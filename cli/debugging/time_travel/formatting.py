@@ -13,7 +13,9 @@ from typing import Any, Final
 from rich.cells import cell_len, set_cell_size
 
 from cli.debugging.time_travel.command_parser import HELP, field_of
-from cli.ui.output import SYMBOLS, abbreviate_list, event_detail_text, json_text, value_text
+from cli.ui.event_output import event_detail_text
+from cli.ui.statuses import SYMBOLS
+from cli.ui.text import abbreviate_list, json_text, value_text
 from thaiyyal.api.debugging.time_travel import (
     ExecutionSnapshot,
     FunctionStack,

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from cli.debugging.time_travel.command_parser import DebugCommandError, StepTarget
 from cli.debugging.time_travel.formatting import format_step
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from thaiyyal.client import Event
 
 

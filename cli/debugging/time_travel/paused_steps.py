@@ -12,7 +12,7 @@ from cli.debugging.time_travel import formatting
 from cli.debugging.time_travel.command_parser import DebugCommandError, ResumeCommand, StepTarget
 from cli.debugging.time_travel.navigation import DebuggerPosition
 from cli.debugging.time_travel.stepper import DebugReply, Stepper
-from cli.ui.output import abbreviate_list
+from cli.ui.text import abbreviate_list
 from thaiyyal.api.debugging.time_travel import ExecutionSnapshot
 from thaiyyal.client import Client
 

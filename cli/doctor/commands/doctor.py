@@ -52,7 +52,9 @@ from cli.common.options import json_option, node_option
 from cli.doctor.cluster_checks import examine, gather
 from cli.doctor.findings import HealthFinding
 from cli.ui.hints import with_program_name
-from cli.ui.output import out_console, plain_table, print_json
+from cli.ui.output import print_json
+from cli.ui.tables import plain_table
+lazy from cli.ui.consoles import out_console
 
 SECTION = "Everyday commands"
 ORDER = 110

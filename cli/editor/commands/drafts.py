@@ -10,7 +10,8 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import age_text, note, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text
 from thaiyyal.api.editor.drafts import Draft
 
 PARENT = "workflows"

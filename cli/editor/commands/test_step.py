@@ -28,7 +28,8 @@ from cli.common.options import (
 )
 from cli.common.read_options import why_option
 from cli.executions.progress import exit_unless_completed, follow
-from cli.ui.output import StepCount, note, print_json
+from cli.ui.execution_output import StepCount
+from cli.ui.output import note, print_json
 from thaiyyal.api.editor.test_runs import TestRun
 from thaiyyal.client import ApiError, Client
 

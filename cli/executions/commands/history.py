@@ -12,8 +12,10 @@ import click
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.read_options import strong_option, why_option
-from cli.ui.output import event_detail_text, event_line, event_object, out_console, print_json, print_table
+from cli.ui.event_output import event_detail_text, event_line, event_object
+from cli.ui.output import print_json, print_table
 from thaiyyal.client import Event
+lazy from cli.ui.consoles import out_console
 
 PARENT = "executions"
 

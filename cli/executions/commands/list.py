@@ -17,8 +17,10 @@ import click
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import strong_option, why_option
-from cli.ui.output import age_text, execution_duration_text, note, print_json, print_table, status_text
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_next_page
+from cli.ui.statuses import status_text
+from cli.ui.text import age_text, execution_duration_text
 from thaiyyal.client import Status
 
 PARENT = "executions"

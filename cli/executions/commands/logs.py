@@ -17,9 +17,10 @@ from rich.text import Text
 
 from cli.common.options import json_option, node_option
 from cli.common.read_options import open_client, why_option
-from cli.ui.output import note, out_console, print_json_line
+from cli.ui.output import note, print_json_line
 from cli.ui.paging import note_truncated
 from thaiyyal.api.executions.step_logs import StepLine, StepLines
+lazy from cli.ui.consoles import out_console
 
 SECTION = "Everyday commands"
 ORDER = 80

@@ -47,7 +47,8 @@ from cli.common.options import (
 )
 from cli.common.read_options import why_option
 from cli.executions.progress import fetch_access_denials, finish, follow
-from cli.ui.output import StepCount, print_json
+from cli.ui.execution_output import StepCount
+from cli.ui.output import print_json
 from cli.workflows.findings import SourceFile, located_refusals
 from thaiyyal.api.executions.starts import ConflictRule
 from thaiyyal.api.workflows.names import VersionPin

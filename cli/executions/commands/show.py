@@ -20,7 +20,8 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.read_options import strong_option, why_option
 from cli.executions.result_files import save_files
-from cli.ui.output import ITEMS_MAX, is_summarized, print_execution, print_json
+from cli.ui.execution_output import ITEMS_MAX, is_summarized, print_execution
+from cli.ui.output import print_json
 from cli.ui.paging import note_truncated
 from thaiyyal.client import Client, Execution, WaitTimeout
 

@@ -25,8 +25,10 @@ from cli.common.options import InputPairs, json_option, node_option
 from cli.common.read_options import why_option
 from cli.executions.forks import iteration_option
 from cli.executions.messages import Message, start_options
-from cli.ui.output import note, out_console, print_json, status_text
+from cli.ui.output import note, print_json
+from cli.ui.statuses import status_text
 from thaiyyal.client import Client, Execution
+lazy from cli.ui.consoles import out_console
 
 PARENT = "executions"
 

@@ -15,8 +15,9 @@ import click
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option, to_day
-from cli.ui.output import print_json, print_table, size_text
+from cli.ui.output import print_json, print_table
 from cli.ui.paging import note_limit_reached
+from cli.ui.text import size_text
 
 PARENT = "cost"
 

@@ -19,7 +19,7 @@ import click
 from cli.common.options import json_option, node_option
 from cli.common.read_options import open_client, why_option
 from cli.executions.progress import exit_unless_completed, finish, follow
-from cli.ui.output import StepCount
+from cli.ui.execution_output import StepCount
 from thaiyyal.client import Execution
 
 PARENT = "executions"

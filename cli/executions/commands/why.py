@@ -18,8 +18,11 @@ from cli.common.read_options import why_option
 from cli.debugging.paused_steps import BREAKPOINT, breakpoint_pause_text
 from cli.executions.write_advice import write_lines
 from cli.ui.hints import with_node
-from cli.ui.output import heartbeat_text, one_line, out_console, print_json, status_text, strip_control_chars
+from cli.ui.output import print_json
+from cli.ui.statuses import status_text
+from cli.ui.text import heartbeat_text, one_line, strip_control_chars
 from thaiyyal.models import parse_writes
+lazy from cli.ui.consoles import out_console
 
 SECTION = "Everyday commands"
 ORDER = 90

@@ -40,7 +40,8 @@ from cli.common.options import (
 from cli.common.read_options import strong_option, why_option
 from cli.graphql.document_files import read_document
 from cli.ui.hints import with_node
-from cli.ui.output import one_line, print_json, print_json_line
+from cli.ui.output import print_json, print_json_line
+from cli.ui.text import one_line
 from thaiyyal.api.graphql.calls import check_key
 from thaiyyal.api.graphql.documents import Operation, find_operation
 from thaiyyal.client import ApprovalRequired, Client, GraphQLError, GraphQLResponse

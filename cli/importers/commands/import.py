@@ -49,7 +49,8 @@ def command(file: str, folder: Path, engine: str | None, force: bool, as_json: b
     import msgspec
 
     from cli.importers import output
-    from cli.ui.output import one_line, print_json
+    from cli.ui.output import print_json
+    from cli.ui.text import one_line
     from node.features.importers.converters.pipeline import import_source
     from node.features.importers.converters.report import SOURCE_BYTES_MAX, NotImportable
 

@@ -14,16 +14,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.integrations.connection_fields import is_secret, json_types_of, read_connection_fields
-from cli.ui.output import (
-    abbreviate_list,
-    age_text,
-    note,
-    one_line,
-    print_json,
-    print_table,
-    report_result,
-    value_text,
-)
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import abbreviate_list, age_text, one_line, value_text
 from node.features.integrations.sources import bundled
 from thaiyyal.api.integrations.connections import ConnectionType, StoredConnection
 from thaiyyal.errors import ApiError

@@ -20,16 +20,8 @@ from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
 from cli.common.options import json_option, node_option
 from cli.integrations.package_scaffold import new_command
 from cli.integrations.package_upload import add_package
-from cli.ui.output import (
-    abbreviate_list,
-    age_text,
-    count_text,
-    note,
-    one_line,
-    print_json,
-    print_table,
-    report_result,
-)
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import abbreviate_list, age_text, count_text, one_line
 from node.features.integrations.sources import bundled
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.errors import ApiError, Unreachable, Untrusted

@@ -10,8 +10,9 @@ from cli.common.files import json_or_text
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
-from cli.ui.output import json_text, note, print_json, print_table
+from cli.ui.output import note, print_json, print_table
 from cli.ui.paging import note_next_page
+from cli.ui.text import json_text
 from thaiyyal.api.kv import Value
 
 SECTION = "Build"

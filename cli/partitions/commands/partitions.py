@@ -18,7 +18,8 @@ from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.partitions.output import print_partitions, remarks
 from cli.server.region_options import read_region
-from cli.ui.output import note, one_line, print_json, report_result
+from cli.ui.output import note, print_json, report_result
+from cli.ui.text import one_line
 from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.client import Client
 

@@ -13,7 +13,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.partitions.output import move_text
-from cli.ui.output import note, one_line, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import one_line
 from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.partitions import Tenant
 from thaiyyal.client import Client

@@ -14,7 +14,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import by_option, reason_option
-from cli.ui.output import out_console, print_json
+from cli.ui.output import print_json
+lazy from cli.ui.consoles import out_console
 
 PARENT = "cluster"
 

@@ -26,9 +26,11 @@ from cli.common.options import DurationParam, confirm, json_option, node_option,
 from cli.regions import output as lines
 from cli.server.region_options import read_region
 from cli.ui.hints import with_node
-from cli.ui.output import note, one_line, out_console, print_json, report_result
+from cli.ui.output import note, print_json, report_result
+from cli.ui.text import one_line
 from thaiyyal.api.regions import Drill, RegionDrain, RegionsOverview
 from thaiyyal.client import ApiError, Client
+lazy from cli.ui.consoles import out_console
 
 PARENT = "cluster"
 

@@ -21,7 +21,9 @@ from cli.server.chaos.load import (
     recovery_time_s,
     slowest_s,
 )
-from cli.ui.output import note, out_console, plain_table, print_json
+from cli.ui.output import note, print_json
+from cli.ui.tables import plain_table
+lazy from cli.ui.consoles import out_console
 
 SETTLE_S: Final = 2.0
 """The quiet time before the first fault and after each one, so that their effects do not overlap."""

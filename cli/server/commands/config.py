@@ -17,7 +17,9 @@ from cli.server.config_examples import example
 from cli.server.reload import RELOADABLE_SETTINGS
 from cli.server.settings import default_config_paths, file_of, settings_of
 from cli.server.start_options import node_settings, start_settings
-from cli.ui.output import note, out_console, plain_table, print_json, report_result
+from cli.ui.output import note, print_json, report_result
+from cli.ui.tables import plain_table
+lazy from cli.ui.consoles import out_console
 
 PARENT = "cluster"
 

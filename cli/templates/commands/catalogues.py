@@ -18,7 +18,8 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
-from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, size_text
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import age_text, one_line, size_text
 from thaiyyal.api.access.signing import public_key_text
 from thaiyyal.api.templates.catalogues import Catalogue
 

@@ -16,7 +16,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.options import complete_file_path, json_option, node_option
 from cli.triggers.arguments import calendar_argument, call_with_advice
 from cli.triggers.calendar_builder import make_calendar
-from cli.ui.output import abbreviate_list, age_text, note, print_json, print_table, report_result
+from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.text import abbreviate_list, age_text
 from node.features.triggers.recurrence.calendar import parse_calendar
 from thaiyyal.api.triggers.schedules import Calendar
 

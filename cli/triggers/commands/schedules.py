@@ -58,8 +58,10 @@ from cli.triggers.schedule_output import (
     scheduled_time_rows,
     starts_text,
 )
-from cli.ui.output import StepCount, age_text, note, print_json, print_table, report_result
+from cli.ui.execution_output import StepCount
+from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
+from cli.ui.text import age_text
 from node.language.loading.source import WorkflowSource
 from thaiyyal._transport.paging import Listing
 from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime, ScheduleLogEntry

@@ -37,8 +37,10 @@ from cli.triggers.arguments import (
     webhook_argument,
 )
 from cli.triggers.schedule_output import action_text, pause_text
-from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, status_text
+from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
+from cli.ui.statuses import status_text
+from cli.ui.text import age_text, one_line
 from node.features.triggers.webhooks.settings import METHODS, with_default_secret
 from thaiyyal.api.executions.starts import ConflictRule
 from thaiyyal.api.triggers.webhooks import Webhook

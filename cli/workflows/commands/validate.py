@@ -34,7 +34,8 @@ from cli.workflows.findings import SourceFile, format_finding
 from node.language.loading.json_positions import TextPosition
 from node.system.startup import permanent_objects
 lazy from cli.executions.local_run import load_user_types
-lazy from cli.ui.output import err_console, note, out_console, print_json
+lazy from cli.ui.consoles import err_console, out_console
+lazy from cli.ui.output import note, print_json
 lazy from node.features.integrations.sources import bundled
 
 if TYPE_CHECKING:

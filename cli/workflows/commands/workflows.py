@@ -29,17 +29,9 @@ from cli.common.options import (
 )
 from cli.common.read_options import strong_option
 from cli.templates import origins
-from cli.ui.output import (
-    age_text,
-    note,
-    one_line,
-    out_console,
-    print_json,
-    print_table,
-    report_result,
-    strip_control_chars,
-)
+from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
+from cli.ui.text import age_text, one_line, strip_control_chars
 from cli.workflows import releases
 from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
 from cli.workflows.definition_files import code_of, normalized_tree, payload_tree
@@ -56,6 +48,7 @@ from thaiyyal.api.access.signing import reject_private_key, signature_text
 from thaiyyal.api.privacy.classification import DataFlow
 from thaiyyal.api.workflows.releases import VersionUsage
 from thaiyyal.client import ApiError, Client, ClientError, Workflow
+lazy from cli.ui.consoles import out_console
 
 SECTION = "Build"
 ORDER = 10

@@ -9,17 +9,11 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from cli.ui.output import (
-    StepBoard,
-    StepCount,
-    age_text,
-    duration_text,
-    event_line,
-    plain_table,
-    print_execution,
-    steps_table,
-    value_text,
-)
+from cli.ui.event_output import event_line
+from cli.ui.execution_output import StepCount, print_execution, steps_table
+from cli.ui.step_board import StepBoard
+from cli.ui.tables import plain_table
+from cli.ui.text import age_text, duration_text, value_text
 from tests.transcripts import transcribed
 from thaiyyal.client import Event, Execution, Step
 from thaiyyal.models import ExecutionError

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 from xml.parsers import expat
-from xml.sax.saxutils import escape, quoteattr
+lazy from xml.sax.saxutils import escape, quoteattr
 
 from node.language import codec
 from node.language.v2.expressions.operators import json_text, kind_name, scalar_text

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 
-from cli.ui.output import range_text
+from cli.ui.text import range_text
 from node.authorization.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.reads import duration_cache

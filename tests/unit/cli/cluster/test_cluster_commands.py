@@ -25,7 +25,7 @@ from cli.cluster.member_output import (
     member_rows,
     short_ids,
 )
-from cli.ui.output import plain_table
+from cli.ui.tables import plain_table
 from node.cluster.control_settings import ControlSettings
 from node.errors import Unavailable
 from node.process.network import VERSION
