@@ -26,8 +26,13 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
-from thaiyyal.contract.connections import Connection, ConnectionFailed
-from thaiyyal.contract.existing_connections import (
+from thaiyyal.contract.fields import Code, Html, Secret, raw
+from thaiyyal.files import File
+from thaiyyal.step_types import StepContext, StepFailed, StepTypeError, step_type
+from thaiyyal.workflows.declarations import workflow
+from thaiyyal.workflows.errors import CallFailed, NondeterminismError, Rejected
+lazy from thaiyyal.contract.connections import Connection, ConnectionFailed
+lazy from thaiyyal.contract.existing_connections import (
     ExistingConnection,
     HttpConnection,
     HttpResult,
@@ -35,12 +40,7 @@ from thaiyyal.contract.existing_connections import (
     PostgresConnection,
     SqliteConnection,
 )
-from thaiyyal.contract.fields import Code, Html, Secret, raw
-from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
-from thaiyyal.files import File
-from thaiyyal.step_types import StepContext, StepFailed, StepTypeError, step_type
-from thaiyyal.workflows.declarations import workflow
-from thaiyyal.workflows.errors import CallFailed, NondeterminismError, Rejected
+lazy from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
 
 if TYPE_CHECKING:
     from thaiyyal.client import (

@@ -6,16 +6,16 @@ import json
 import os
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from difflib import get_close_matches
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 lazy import tempfile
+lazy from difflib import get_close_matches
 
 from cli.common import exits
 from cli.project.layout import Project, find_project
-from cli.project.python_files import StepsInvalid, read_file
 from node.language.packages.pins import NO_PACKAGES, Packages, custom_step_types_in, declared_pins_in
+lazy from cli.project.python_files import StepsInvalid, read_file
 lazy from cli.ui.text import strip_control_chars
 lazy from node.features.integrations.sources import bundled
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import shutil
 import sys
 from collections.abc import Sequence
 from typing import Final
+lazy import shutil
 
 import click
 

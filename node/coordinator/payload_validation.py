@@ -7,11 +7,11 @@ unknown step types, which would load but fail at run time, and mistakes (node/la
 
 from __future__ import annotations
 
-import difflib
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
+lazy import difflib
 
 from node.errors import Problem
 from node.language.analysis.lint import lint_workflow

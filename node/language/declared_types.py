@@ -18,8 +18,8 @@ from msgspec import Struct
 
 from node.language.spelling import likely_spelling
 from node.language.values import Bytes, Value, json_form
-from thaiyyal.contract.conversion import ConversionError, load
 from thaiyyal.contract.rounded_numbers import may_be_rounded
+lazy from thaiyyal.contract.conversion import ConversionError, load
 
 steps_max: Final = 50_000
 """The number of values that one check visits on an event loop."""

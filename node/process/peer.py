@@ -65,6 +65,7 @@ from node.process.status import NodeStatusReporter, step_types
 from node.supervision.supervisor import FaultTrap
 from node.system import clocks
 from node.system.addresses import format_address
+from node.system.startup import finish_lazy_imports
 from node.telemetry.logs import logged_partition
 from node.telemetry.measurements import LoopLag
 from node.worker.python_steps.module_inventory import StepModule, step_modules
@@ -413,6 +414,7 @@ def _tune_gc() -> None:
 
     Reference counting frees most of a node's many small objects. Full collections of a large heap would cause pauses.
     """
+    finish_lazy_imports()
     gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)

@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import json
 import os
-import platform
 import sys
-import sysconfig
 from collections.abc import Sequence
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
+lazy import platform
+lazy import sysconfig
 
 _ABOUT: Final = "lib/thaiyyal-node/about.json"
 

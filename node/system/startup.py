@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import LazyImportType
+from typing import Final
+
+_PACKAGES: Final = ("node", "thaiyyal")
 
 
 @contextmanager
@@ -20,3 +25,16 @@ def permanent_objects() -> Iterator[None]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+def finish_lazy_imports() -> None:
+    """Run the lazy imports of the node's loaded modules now.
+
+    They exist for short commands. A node must not import while it serves, and a confined process may be unable to.
+    """
+    finished: set[str] = set()
+    while names := {name for name in list(sys.modules) if name.partition(".")[0] in _PACKAGES} - finished:
+        finished |= names
+        for module in map(sys.modules.__getitem__, sorted(names)):
+            for name in [name for name, value in vars(module).items() if type(value) is LazyImportType]:
+                getattr(module, name)

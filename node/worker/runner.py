@@ -47,6 +47,7 @@ from node.language.steps.base import Services, Settings
 from node.language.v2 import formats
 from node.supervision.framing import FrameSplitter, FrameTooLarge, encode_frame
 from node.system.interpreter import keep_path_from_other_pythons
+from node.system.startup import finish_lazy_imports
 from node.values.encryption import SALT_BYTES, TenantEncryptor
 from node.values.references import full_size
 from node.values.runner_payloads import RunnerPayloads
@@ -554,6 +555,7 @@ def main() -> None:
     if settings.user is not None:
         formats.preload()
         pkgutil.resolve_name("importlib.metadata._adapters")
+    finish_lazy_imports()
     outbox, payload_dir, package = RunnerOutbox(outbox_socket), settings.payload_dir, None
     folder = indirect_folder = "" if settings.package is None else settings.package.folder
     try:

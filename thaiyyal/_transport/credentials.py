@@ -13,11 +13,11 @@ from __future__ import annotations
 import json
 import os
 import re
-import socket
-import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
+lazy import socket
+lazy import tempfile
 
 _LOOPBACK_HOSTS: Final = ("127.0.0.1", "localhost", "::1")
 _WILDCARD_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104

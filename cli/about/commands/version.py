@@ -7,17 +7,17 @@ Example:
 
 from __future__ import annotations
 
-import platform
 import sys
 from importlib.metadata import version
 from typing import Any
+lazy import platform
 
 import click
 
 from cli.common.options import json_option
-from cli.ui.output import print_json
 from node.system.build import build
 from node.system.interpreter import interpreter_facts, single_file
+lazy from cli.ui.output import print_json
 
 PARENT = "self"
 

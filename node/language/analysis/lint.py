@@ -11,7 +11,6 @@ from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Any, Final
 
-from node.language.analysis.version_1_checks import check_quirks
 from node.language.classification.lint import check_readable_data
 from node.language.definition import ValidationIssue
 from node.language.plan import Plan
@@ -26,6 +25,7 @@ from node.language.v2.lint.checks import (
 )
 from node.language.v2.lint.fact_checks import check_classified_facts
 from node.language.v2.lint.lifecycle_checks import check_race_survivors
+lazy from node.language.analysis.version_1_checks import check_quirks
 
 findings_max: Final = 100
 

@@ -12,7 +12,6 @@ from itertools import islice
 from typing import Final
 
 from node.language.analysis.keys import check_keys
-from node.language.analysis.version_1_checks import check_ignored_features, check_missing_language
 from node.language.classification.lint import check_ineffective_tags
 from node.language.definition import ValidationIssue
 from node.language.loading.go_json import object_from_pairs
@@ -35,6 +34,7 @@ from node.language.v2.lint.results import check_ignored_data, check_whole_result
 from node.language.v2.lint.signed_links import check_signed_links
 from node.language.v2.lint.type_checks import strings_used_as_numbers
 from node.language.v2.lint.unused_results import check_dropped_inputs, check_unread_validations
+lazy from node.language.analysis.version_1_checks import check_ignored_features, check_missing_language
 
 mistakes_max: Final = 100
 

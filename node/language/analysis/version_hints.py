@@ -6,11 +6,11 @@ import re
 from collections.abc import Container, Iterator, Mapping
 from typing import Any, Final
 
-from node.language.analysis.version_1_expressions import STRING_LITERAL
 from node.language.definition import ValidationIssue
 from node.language.policies.policy import V2_FIELDS
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.step_types import SHAPES
+lazy from node.language.analysis.version_1_expressions import STRING_LITERAL
 
 _EXPRESSION_SYNTAX: Final = (
     (re.compile(r"(?<![\w.])inputs\.\w"), "`inputs` in an expression"),

@@ -9,7 +9,6 @@ from typing import Final
 
 from node.language.classification.declarations import EVERY_INPUT, NONE, looks_like_class
 from node.language.classification.propagation import ClassPropagator
-from node.language.classification.reads import ReadSet
 from node.language.definition import ValidationIssue
 from node.language.messages import BUILT_IN_CLASSES
 from node.language.plan import Plan, StepPlan
@@ -18,6 +17,7 @@ from node.language.v2.plan import ERROR_PORT
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.respond import is_respond_step
 from node.language.v2.steps.tags import classified_tags_message
+lazy from node.language.classification.reads import ReadSet
 
 hints_max: Final = 100
 _TIME: Final = "how long it waits"

@@ -25,7 +25,6 @@ from node.language.classification.declarations import (
     DataClassNames,
     with_personal,
 )
-from node.language.classification.reads import ReadAnalyzer, ReadSet, enclosing_loops_of, finally_steps_of
 from node.language.definition import LoadError
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import TEST_RUN_TYPES
@@ -33,6 +32,12 @@ from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.plan import ERROR_PORT
 from node.language.v2.step_types import SHAPES, shape_of
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
+lazy from node.language.classification.reads import (
+    ReadAnalyzer,
+    ReadSet,
+    enclosing_loops_of,
+    finally_steps_of,
+)
 
 if TYPE_CHECKING:
     from node.language.plan import Plan, StepPlan

@@ -15,7 +15,7 @@ from node.language.definition import ValidationIssue
 from node.language.packages.descriptions import Schema
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.steps.base import StepParameters, StepType
-from thaiyyal.contract.type_hints import has_flag
+lazy from thaiyyal.contract.type_hints import has_flag
 
 _TEMPLATE: Final = re.compile(
     r"""\{\{(?:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.language.expressions import MISSING, compiled_condition, compiled_value
-from node.language.expressions.context import EvalContext
 from node.language.steps.base import Field, RunState, Services, Step, StepFailed, StepType
 from node.language.values import NilSlice, Value, type_name
+lazy from node.language.expressions import MISSING, compiled_condition, compiled_value
+lazy from node.language.expressions.context import EvalContext
 
 # Keys under which filter and partition look for the array in an object, first one wins.
 _ARRAY_KEYS = ("range", "array", "items", "data", "values")

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import hashlib
 import inspect
-import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Protocol
 lazy import asyncio
+lazy import random
 
 from node.language import codec
 from node.language.durations import parse_duration

@@ -10,8 +10,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from node.language.durations import DurationInvalid, parse_duration
-from node.language.expressions import evaluate_condition, simple_condition
-from node.language.expressions.context import EvalContext
 from node.language.steps.base import (
     EngineCrash,
     EvalError,
@@ -24,6 +22,8 @@ from node.language.steps.base import (
     Suspend,
 )
 from node.language.values import StringSlice, Value, type_name
+lazy from node.language.expressions import evaluate_condition, simple_condition
+lazy from node.language.expressions.context import EvalContext
 
 # --- branching --------------------------------------------------------------------------------------------
 

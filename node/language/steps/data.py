@@ -8,8 +8,8 @@ from node.language.steps.base import Field, RunState, Services, Step, StepFailed
 from node.language.steps.casing import trim_space, upper
 from node.language.steps.csv_text import CsvError, is_delimiter, read_csv, write_row
 from node.language.steps.json_text import JsonError, decode_floats, is_json
-from node.language.steps.xml_text import XmlError, root_element
 from node.language.values import MapSlice, Value, json_form, parse_float, text_form, type_name
+lazy from node.language.steps.xml_text import XmlError, root_element
 
 # --- parse ------------------------------------------------------------------------------------------------
 

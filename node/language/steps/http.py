@@ -20,8 +20,8 @@ from node.language.steps.base import (
 from node.language.steps.http_refusals import is_refusal
 from node.language.steps.json_text import JsonError, decode_numbers
 from node.language.steps.retry_after import retry_after_s
-from node.language.steps.url_rules import UrlRefused, check_url
 from node.language.values import Value
+lazy from node.language.steps.url_rules import UrlRefused, check_url
 
 
 async def run_http(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:

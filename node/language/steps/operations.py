@@ -6,12 +6,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from node.language import codec
-from node.language.expressions import evaluate_condition, evaluate_value
-from node.language.expressions.context import EvalContext
 from node.language.steps import casing
 from node.language.steps.arithmetic import FLOATS, Arithmetic
 from node.language.steps.base import EvalError, Field, RunState, Services, Step, StepFailed, StepType
 from node.language.values import Value, byte_len
+lazy from node.language.expressions import evaluate_condition, evaluate_value
+lazy from node.language.expressions.context import EvalContext
 
 repeat_bytes_max: Final = codec.size_max  # longer text cannot be passed on, and crashes the original engine
 

@@ -46,16 +46,16 @@ from node.language.v2.shapes import StepShape, has_template, validate_step_data
 from node.language.v2.step_types import OVERRIDABLE_TYPES, SHAPES, V2_STEP_TYPES, exposed_secrets
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name, with_exact_calls
 from node.language.v2.steps.json_templates import compile_json_template
-from node.language.v2.steps.markup_templates import (
+from node.language.v2.steps.query_templates import compile_query_template
+from node.language.v2.steps.respond import RESPOND
+from node.language.v2.steps.url_templates import compile_url_template
+from node.language.values import from_json
+lazy from node.language.v2.steps.markup_templates import (
     MarkupPlace,
     body_place,
     compile_markup_template,
     step_place,
 )
-from node.language.v2.steps.query_templates import compile_query_template
-from node.language.v2.steps.respond import RESPOND
-from node.language.v2.steps.url_templates import compile_url_template
-from node.language.values import from_json
 
 ID_LENGTH_MAX: Final = 200
 PROBLEMS_MAX: Final = 100

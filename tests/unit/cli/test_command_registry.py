@@ -107,3 +107,29 @@ def test_validating_a_file_loads_neither_the_client_nor_the_engine(tmp_path: Pat
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
     assert "node.language.plan" in (modules := set(done.stderr.split()))
     assert not modules & {"aiohttp", "asyncio", "rich", "thaiyyal.client", "node.coordinator.state"}
+    unused = ("expressions", "v2.expressions.functions", "v2.formats.formatting", "analysis.version_1_checks")
+    assert not modules & {
+        "ssl",
+        "thaiyyal.contract.conversion",
+        *(f"node.language.{each}" for each in unused),
+    }
+
+
+def test_the_version_is_printed_without_loading_the_client_or_rich() -> None:
+    command = [sys.executable, "-c", PROGRAM.replace(' if ".commands." in name', ""), "--version"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert "cli.about.commands.version" in (modules := set(done.stderr.split()))
+    assert not modules & {"aiohttp", "rich"}
+
+
+def test_finishing_the_lazy_imports_also_finishes_those_of_the_modules_that_it_loads() -> None:
+    program = """if True:
+        import sys
+        import node.language.v2.formats.lint
+        from node.system.startup import finish_lazy_imports
+
+        assert "node.language.v2.formats.xml_values" not in sys.modules
+        finish_lazy_imports()
+        assert "xml.sax.saxutils" in sys.modules
+    """
+    subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)

@@ -33,13 +33,14 @@ from functools import cached_property, lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
-from node.language.v2.expressions import closures, operators
-from node.language.v2.expressions.functions import FUNCTIONS, FunctionCall, bind_call
+from node.language.v2.expressions import operators
 from node.language.v2.expressions.numeric_strings import is_text_literal
 from node.language.v2.expressions.scope import Closure, ExpressionError, ExpressionScope, LambdaFunction
 from node.language.v2.expressions.tokens import WORD, ExpressionToken, bracket_notation, tokenize, unquote
 from node.language.v2.expressions.typed_strings import is_boolean_text
 from node.language.values import Value
+lazy from node.language.v2.expressions import closures
+lazy from node.language.v2.expressions.functions import FUNCTIONS, FunctionCall, bind_call
 
 TEXT_MAX = 10_000
 """The maximum length of an expression, in characters."""

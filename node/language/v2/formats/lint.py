@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from node.language.definition import ValidationIssue
 from node.language.plan import Plan
-from node.language.v2.formats.formatting import OUTPUT_TYPES
-from node.language.v2.formats.parsing import INPUT_TYPES, named_delimiter
-from node.language.v2.formats.tables import InvalidTable
+lazy from node.language.v2.formats.formatting import OUTPUT_TYPES
+lazy from node.language.v2.formats.parsing import INPUT_TYPES, named_delimiter
+lazy from node.language.v2.formats.tables import InvalidTable
 
 _TABLES: Final = frozenset({"CSV", "TSV"})
 _ONLY_FOR: Final[Mapping[str, frozenset[str]]] = {

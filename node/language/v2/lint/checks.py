@@ -10,8 +10,6 @@ from node.language.definition import ValidationIssue
 from node.language.durations import duration_s
 from node.language.plan import Plan, StepPlan
 from node.language.policies.policy import key_expressions_in, uses_item
-from node.language.v2.expressions import dates
-from node.language.v2.expressions.functions import FunctionCall
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import StepData
@@ -19,7 +17,9 @@ from node.language.v2.shapes import StepShape, has_template
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.approval_decisions import approver_requirements_of, has_too_few_approvers
 from node.language.v2.steps.approval_forms import REMIND
-from node.language.v2.steps.url_templates import url_template_warnings
+lazy from node.language.v2.expressions import dates
+lazy from node.language.v2.expressions.functions import FunctionCall
+lazy from node.language.v2.steps.url_templates import url_template_warnings
 
 _OPEN: Final = StepShape(open=True)
 _GIVES_NULL: Final = re.compile(

@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterable
 
 from node.language.classification.propagation import ClassPropagator
-from node.language.classification.reads import ReadSet
 from node.language.definition import ValidationIssue
 from node.language.plan import Plan
 from node.language.v2.facts import KEY, facts_in, looks_like_facts
+lazy from node.language.classification.reads import ReadSet
 
 
 def check_ignored_facts(plan: Plan) -> Iterable[ValidationIssue]:

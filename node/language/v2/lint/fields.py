@@ -9,10 +9,10 @@ from typing import Any, Final
 from node.language.definition import ValidationIssue
 from node.language.plan import Plan, StepPlan
 from node.language.spelling import likely_spelling
-from node.language.v2.expressions import dates
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.shapes import missing_braces_hint
 from node.language.v2.step_types import PER_ELEMENT_TYPES, shape_of
+lazy from node.language.v2.expressions import dates
 
 _GIVES_OBJECT_WITH_ARRAY: Final = PER_ELEMENT_TYPES - {"reduce", "find"} | {
     "slice", "chunk", "reverse", "zip", "sample", "range", "compact", "transpose", "for_each",

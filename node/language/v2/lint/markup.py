@@ -9,11 +9,12 @@ from typing import Any, Final
 from node.language.definition import Definition, ValidationIssue
 from node.language.plan import Plan, StepPlan
 from node.language.steps.base import Step
-from node.language.v2.expressions.escaping import Syntax
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.templates import split_template
 from node.language.v2.lint.results import source_of
-from node.language.v2.steps.markup_templates import (
+from node.language.v2.steps.respond import is_respond_step
+lazy from node.language.v2.expressions.escaping import Syntax
+lazy from node.language.v2.steps.markup_templates import (
     MARKUP_FUNCTIONS,
     MarkupPlace,
     body_place,
@@ -22,7 +23,6 @@ from node.language.v2.steps.markup_templates import (
     sole_expression,
     step_place,
 )
-from node.language.v2.steps.respond import is_respond_step
 
 _RESULT: Final = re.compile(r"(input|node\.\w+)(?![\w(])(\.\w+)?")
 

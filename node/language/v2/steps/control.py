@@ -16,12 +16,12 @@ from typing import Any
 from node.language.durations import duration_s
 from node.language.exact_results import with_exact_result
 from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
-from node.language.v2.expressions import dates
 from node.language.v2.expressions.operators import scalar_text, to_plain_value
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.steps.expression_steps import array_of, condition_holds, scope_of
 from node.language.values import Value, json_form
 from thaiyyal.workflows.declarations import EXACT_RESULT
+lazy from node.language.v2.expressions import dates
 
 FOR_EACH_ITEMS_MAX = 100_000
 """The default limit on loop items. Each running item is a scope in the execution's state."""

@@ -11,7 +11,6 @@ from itertools import compress
 from typing import Any
 
 from node.language.steps.base import RunState, Services, Step, StepFailed
-from node.language.v2.expressions.functions import distinct_by, grouped_by
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.missing_fields import absent_field_problem
 from node.language.v2.expressions.numeric_strings import check_distinct, check_sort_keys, sort_step_message
@@ -26,6 +25,7 @@ from node.language.v2.expressions.ordering import sorted_by
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.value_previews import describe_element, preview_value
 from node.language.values import Value
+lazy from node.language.v2.expressions.functions import distinct_by, grouped_by
 
 ARRAY_KEYS = (
     "range", "filtered", "results", "sorted", "sliced", "reversed", "unique", "flattened", "chunks", "compacted",

@@ -49,6 +49,7 @@ from node.language.steps.base import StepType
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.versions.fingerprint import parse_definition_json
 from node.supervision.framing import node_stream, read_frame, write_to_node
+from node.system.startup import finish_lazy_imports
 from node.worker.python_steps.user_steps import StepTypesInvalid, load_step_types
 from thaiyyal.host.limits import confine
 
@@ -191,6 +192,7 @@ def main() -> NoReturn:
     )
     for module in setup.own:
         import_module(module)
+    finish_lazy_imports()
     isolation.filter_system_calls(calls.record_effect)
     isolation.deny_effects(calls.deny)
     ready = ReplayRunnerReady("namespace" if has_namespace else "audit_hook")
