@@ -138,7 +138,8 @@ class Proposer:
         self._log: ProposalLog | None = None
         self._inbox: deque[InboxItem] = deque()
         self._big: deque[InboxItem] = deque()  # Commands that are larger than one entry.
-        self._inbox_bytes = 0
+        self.inbox_bytes = 0
+        """The approximate size of the commands that wait for their batch."""
         self._failed: list[InboxItem] = []  # Internal commands of a failed batch, to be retried soon.
         self._delayed: dict[AttemptKey, InboxItem] = {}  # Results that wait for an early turn, by its key.
         self._sent: dict[int, list[InboxItem]] = {}  # The items of each batch in flight, by token.
@@ -184,7 +185,7 @@ class Proposer:
         self._big.clear()
         self._failed.clear()
         self._delayed.clear()
-        self._inbox_bytes = 0
+        self.inbox_bytes = 0
         self._parts.clear()
         self._waits_for_gap = False  # A leadership change cancels its timer.
 
@@ -197,11 +198,6 @@ class Proposer:
     def commands_pending(self) -> int:
         """The number of commands that are not applied yet."""
         return self.inbox_commands + len(self._delayed) + sum(map(len, self._sent.values()))
-
-    @property
-    def inbox_bytes(self) -> int:
-        """The approximate size of the commands that wait for their batch."""
-        return self._inbox_bytes
 
     def submit(
         self,
@@ -239,7 +235,7 @@ class Proposer:
         item = InboxItem(command, size, first, waiter, slot, receipt, known, guard)
         if receipt is not None:
             receipt.add()
-        self._inbox_bytes += item.size
+        self.inbox_bytes += item.size
         if item.size > self._settings.entry_bytes_max:
             self._big.append(item)
         else:
@@ -282,7 +278,7 @@ class Proposer:
             and len(self._sent) - len(self._parts) < in_flight_max
             and len(self._parts) < settings.proposals_max  # Otherwise they pile up outside any limit.
         ):
-            if self._inbox_bytes <= settings.entry_bytes_max and len(self._inbox) <= commands_max:
+            if self.inbox_bytes <= settings.entry_bytes_max and len(self._inbox) <= commands_max:
                 items = [*self._inbox]
                 self._inbox.clear()
             else:
@@ -299,7 +295,7 @@ class Proposer:
         """
         settings, now = self._settings, self._loop.time()
         in_flight = len(self._sent) - len(self._parts)
-        more = max(self._inbox_bytes // settings.entry_bytes_max, len(self._inbox) // commands_max)
+        more = max(self.inbox_bytes // settings.entry_bytes_max, len(self._inbox) // commands_max)
         if self._inbox and (now >= self._gap_ends_at or in_flight < settings.proposals_max):
             self._gap_ends_at = now + max(settings.far_gap_s, 2 * self.way_s / settings.far_proposals_max)
             more += 1
@@ -326,7 +322,7 @@ class Proposer:
         return items
 
     def _propose(self, items: list[InboxItem]) -> None:
-        self._inbox_bytes -= sum([item.size for item in items])
+        self.inbox_bytes -= sum([item.size for item in items])
         token = self._next_token
         self._next_token += 1
         now, chance = self._clock.now(), self._rng.random()
@@ -457,7 +453,7 @@ class Proposer:
             if not self._failed:
                 self._later(self._settings.retry_s, self._submit_again)
             self._failed += again
-            self._inbox_bytes += sum([item.size for item in again])
+            self.inbox_bytes += sum([item.size for item in again])
         self.schedule()
 
     def disk_full_error(self, problem: str) -> ThaiyyalError:

@@ -67,17 +67,14 @@ class SchedulerLoad(Protocol):
 class ProposalInbox(Protocol):
     """Counters of the commands that wait to be appended to the log."""
 
+    inbox_bytes: int
+    """The approximate size of the pending commands."""
     far_requests: int
     """Requests that are proposed but not yet applied, because they wait for a round trip to distant voters."""
 
     @property
     def inbox_commands(self) -> int:
         """The number of pending commands."""
-        ...
-
-    @property
-    def inbox_bytes(self) -> int:
-        """The approximate size of the pending commands."""
         ...
 
 

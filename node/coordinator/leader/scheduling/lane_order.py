@@ -12,6 +12,8 @@ from collections.abc import Iterable
 
 from node.coordinator.leader.scheduling.lanes import OWED_RANK, Lane, Rank, ReadyQueue
 
+type _QueueRank = tuple[int, int, Rank]
+
 
 class LaneOrder:
     """A two-level heap of lanes. A rank that has become less urgent is corrected when it reaches the top."""
@@ -20,7 +22,7 @@ class LaneOrder:
         self._horizon = horizon
         self._aging_every = aging_every
         self._lanes: dict[ReadyQueue, list[tuple[Rank, int, Lane]]] = {}
-        self._queues: list[tuple[Rank, int, ReadyQueue]] = []
+        self._queues: list[tuple[_QueueRank, int, ReadyQueue]] = []
         self.count = 0  # The number of remaining lanes.
         self._rank_all(lanes)
 
@@ -50,7 +52,7 @@ class LaneOrder:
     def _rank_all(self, lanes: Iterable[Lane]) -> None:
         self._lanes, self._queues, self.count = {}, [], 0
         for lane in lanes:
-            if (rank := self._rank_of_lane(lane)) is not None:
+            if (rank := lane.rank(self._horizon, self._aging_every)) is not None:
                 self._lanes.setdefault(lane.queue, []).append((rank, id(lane), lane))
                 self.count += 1
         for queue, listed in self._lanes.items():
@@ -58,23 +60,20 @@ class LaneOrder:
             self._queues.append((_with_turn(listed[0][0], queue.turn), id(queue), queue))
         heapq.heapify(self._queues)
 
-    def _rank_of_lane(self, lane: Lane) -> Rank | None:
-        rank = lane.rank(self._horizon, self._aging_every)
-        return None if rank is None else _with_turn(rank, 0)
-
-    def _rank_of_queue(self, queue: ReadyQueue) -> Rank | None:
+    def _rank_of_queue(self, queue: ReadyQueue) -> _QueueRank | None:
         lanes = self._lanes[queue]
+        current: set[Lane] = set()
         while lanes:
-            lane = lanes[0][2]
-            rank = self._rank_of_lane(lane)
-            if rank is None:
-                self.drop(lane)
-                continue
-            heapq.heapreplace(lanes, (rank, id(lane), lane))
-            if lanes[0][2] is lane:
+            rank, _, lane = lanes[0]
+            if lane in current:
                 return _with_turn(rank, queue.turn)
+            if (new := lane.rank(self._horizon, self._aging_every)) is None:
+                self.drop(lane)
+            else:
+                current.add(lane)
+                heapq.heapreplace(lanes, (new, id(lane), lane))
         return None
 
 
-def _with_turn(rank: Rank, turn: int) -> Rank:
-    return rank if rank[0] == OWED_RANK else (rank[0], turn, *rank[2:])
+def _with_turn(rank: Rank, turn: int) -> _QueueRank:
+    return rank[0], 0 if rank[0] == OWED_RANK else turn, rank

@@ -60,11 +60,11 @@ class LaneClaim(NamedTuple):
 
 LaneKey = tuple[str, Labels, Labels, LaneClaim | None]
 """(queue, required labels, preferred labels, claim)."""
-Rank = tuple[int, int, int, float, float, int]
-"""The sort key of a lane's next attempt. The smallest goes first.
+Rank = tuple[int, int, float, float, int]
+"""The sort key of a lane's next attempt within its queue. The smallest goes first.
 
-The items are: -priority, the queue's turn, 0 if at the front or else 1, the flow's virtual time, its virtual time
-within its tenant, and the sequence number.
+The items are: -priority, 0 if at the front or else 1, the flow's virtual time, its virtual time within its tenant,
+and the sequence number.
 """
 
 
@@ -448,18 +448,13 @@ class Lane:
         if entry is None:
             return None
         if entry.is_owed:
-            return (OWED_RANK, 0, 0, 0.0, 0.0, entry.number)
-        turn = self.queue.turn
+            return (OWED_RANK, 0, 0.0, 0.0, entry.number)
         if entry.since <= horizon and self.queue.since_aged + 1 >= aging_every:
-            return (AGED_RANK, turn, 0, entry.since, 0.0, entry.number)
-        return (
-            -entry.priority,
-            turn,
-            1 - entry.front,
-            0.0 if entry.front else entry.account.virtual_time,
-            0.0 if entry.front or entry.inner is None else entry.inner.virtual_time,
-            entry.number,
-        )
+            return (AGED_RANK, 0, entry.since, 0.0, entry.number)
+        if entry.front:
+            return (-entry.priority, 0, 0.0, 0.0, entry.number)
+        inner_time = 0.0 if entry.inner is None else entry.inner.virtual_time
+        return (-entry.priority, 1, entry.account.virtual_time, inner_time, entry.number)
 
 
 def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:

@@ -192,14 +192,12 @@ class ResourceAllocator:
     def _next(
         self, lane: Lane, favoured: Mapping[Lane, LaneEntry], horizon: float
     ) -> tuple[Rank, LaneEntry] | None:
-        """Return the lane's next entry with its rank. The queue's turn is ignored, since these lanes share
-        one queue.
-        """
+        """Return the lane's next entry with its rank."""
         entry = favoured.get(lane)
         if entry is not None and entry.ready is not None and not lane.owed:
-            return (AGED_RANK, -1, 0, entry.since, 0.0, entry.number), entry
+            return (AGED_RANK, -1, entry.since, 0.0, entry.number), entry
         entry, rank = lane.next(horizon, self._aging_every), lane.rank(horizon, self._aging_every)
-        return None if entry is None or rank is None else ((rank[0], 0, *rank[2:]), entry)
+        return None if entry is None or rank is None else (rank, entry)
 
     def _in_order(
         self, lanes: Collection[Lane], favoured: Mapping[Lane, LaneEntry], horizon: float

@@ -119,7 +119,7 @@ def inputs_of(ready: ReadyAttempt) -> tuple[dict[int, bytes], bytes | None]:
     """Return the step results and the loop context that the attempt receives, with any manual edit applied."""
     scope, attempt, program = ready.scope, ready.attempt, ready.program
     needs = program.needs[attempt.segment]
-    inputs = results_for(ready, needs) if needs else {}
+    inputs = results_visible_in(ready.execution, program, scope, needs)
     item = scope.item
     if attempt.edited is not None:
         place = program.editable_input_source(attempt.segment)
@@ -128,8 +128,3 @@ def inputs_of(ready: ReadyAttempt) -> tuple[dict[int, bytes], bytes | None]:
         elif type(place) is int:
             inputs[place] = attempt.edited
     return inputs, item
-
-
-def results_for(ready: ReadyAttempt, needs: Iterable[int]) -> dict[int, bytes]:
-    """Return the results of these steps, from the attempt's scope or an enclosing one."""
-    return results_visible_in(ready.execution, ready.program, ready.scope, needs)

@@ -66,7 +66,7 @@ def accept(
     state = t.state
     definition.references += 1
     state.accepted += 1
-    size = definition.program.scope_size[0]
+    size, is_current_level = definition.program.scope_size[0], not level_19.applies(state)
     x = Execution(
         body=0,
         path=(),
@@ -92,8 +92,8 @@ def accept(
         depth=depth,
         trace=trace,
         starter=starter,
-        has_retry_state=not level_19.applies(state),
-        is_timed=not level_19.applies(state),
+        has_retry_state=is_current_level,
+        is_timed=is_current_level,
     )
     if definition.program.has_cleanup:
         x.saga = Saga()

@@ -7,8 +7,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.leader.workers.task_builder import results_for
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.scopes import results_visible_in
 from node.coordinator.state.state import State
 from node.features.debugging.breakpoints.pausing import pausable_steps
 from node.features.debugging.breakpoints.table import BREAKPOINTS
@@ -41,7 +41,8 @@ def with_breakpoints(task: Task, ready: ReadyAttempt, state: State, now: float) 
         for id, row in found
     ]
     named = {ids.index(id) for _, row in found for id in row.results if id in ids}
-    lent = results_for(ready, sorted(named - program.step_sets[task.segment] - task.inputs.keys()))
+    missing = sorted(named - program.step_sets[task.segment] - task.inputs.keys())
+    lent = results_visible_in(ready.execution, program, ready.scope, missing)
     if full_size(lent.values()) > condition_inputs_bytes_max:
         lent = {}
     lends_state = task.state is None and x.shared is not None and any(row.reads_state for _, row in found)
