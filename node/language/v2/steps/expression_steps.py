@@ -245,6 +245,10 @@ def _column(step: Step, items: list[Value], field: str, alternative: str) -> lis
     if problem := absent_field_problem(items, [field]):
         text = f"{step.type}: {problem} If it is optional, use the {alternative} {_path_to(field)} ?? null"
         raise StepFailed(text, code="expression", retryable=False)
+    return _fields(step, items, field)
+
+
+def _fields(step: Step, items: list[Value], field: str) -> list[Value]:
     return [
         item.get(field) if type(item) is dict else _field_of(step, item, field, index)
         for index, item in enumerate(items)
@@ -394,7 +398,8 @@ def run_group_by(step: Step, inputs: Sequence[Value], state: RunState, services:
     field = data.get("field") or data.get("key_field")
     if not (field or data.get("key")):
         raise StepFailed("group_by needs a field or a key", code="invalid_data", retryable=False)
-    groups = grouped_by(_keys(step, field, state, services, items), items)
+    keys = _keys(step, field, state, services, items)
+    groups = grouped_by(keys, items)
     aggregate, value_field = data.get("aggregate") or "count", data.get("value_field") or ""
     if aggregate != "count" and (problem := absent_field_problem(items, [value_field])):
         raise StepFailed(f"group_by.value_field: {problem}", code="expression", retryable=False)
@@ -408,30 +413,29 @@ def run_group_by(step: Step, inputs: Sequence[Value], state: RunState, services:
     if aggregate == "count":
         result["counts"] = {name: float(len(group)) for name, group in groups.items()}
     elif aggregate == "values":
-        result["values"] = {
-            name: [_field_of(step, item, value_field) for item in group] for name, group in groups.items()
-        }
+        result["values"] = grouped_by(keys, _fields(step, items, value_field))
     elif aggregate in _AGGREGATES:
+        # The column is read in input order. Reading it group by group would miss the CPU's cache for each element.
+        numbers = _fields(step, items, value_field)
+        if not set(map(type, numbers)) <= {float, int}:
+            for item in items:
+                _check_number(step, item, value_field)
         name_of, function = _AGGREGATES[aggregate]
-        result[name_of] = {
-            name: function([_number_of(step, item, value_field) for item in group])
-            for name, group in groups.items()
-        }
+        result[name_of] = {name: function(group) for name, group in grouped_by(keys, numbers).items()}
     else:
         raise StepFailed(f"unknown aggregate function: {aggregate}", code="invalid_data", retryable=False)
     return result
 
 
-def _number_of(step: Step, item: Value, field: str) -> Value:
+def _check_number(step: Step, item: Value, field: str) -> None:
     value = _field_of(step, item, field)
-    if type(value) in (float, int):
-        return value
-    raise StepFailed(
-        f"{step.type} adds up field {field!r}, which is {kind_name(value)} in `{preview_value(item)}`"
-        f"{conversion_hint(value)}",
-        code="wrong_type",
-        retryable=False,
-    )
+    if type(value) not in (float, int):
+        raise StepFailed(
+            f"{step.type} adds up field {field!r}, which is {kind_name(value)} in `{preview_value(item)}`"
+            f"{conversion_hint(value)}",
+            code="wrong_type",
+            retryable=False,
+        )
 
 
 def run_flat_map(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
