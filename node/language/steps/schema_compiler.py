@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from decimal import Decimal
 from fractions import Fraction
 from functools import lru_cache
 from typing import Any, Final
@@ -24,6 +25,7 @@ from node.language.steps.regexp import PatternInvalid, Regexp
 from node.language.values import JsonNumber, Value, json_form
 
 schemas_cached_max: Final = 256  # a definition rarely has more than one schema
+number_chars_max: Final = 4300  # As in `int`, because the conversion takes quadratic time.
 exponent_max: Final = (
     10_000  # for numbers in schemas and documents; exact arithmetic on larger ones is too slow
 )
@@ -88,11 +90,11 @@ def _compiled(text: str) -> CompiledSchema:
 
 
 def to_fraction(number: JsonNumber) -> Fraction:
-    """Return the exact value of a JSON number. Raises `SchemaInvalid` if its exponent exceeds `exponent_max`."""
+    """Return the exact value of a JSON number. Raises `SchemaInvalid` if it or its exponent is too large."""
     _, _, exponent = number.text.lower().partition("e")
-    if len(exponent) > 6 or abs(int(exponent or 0)) > exponent_max:
-        raise SchemaInvalid(f"number out of range: {number.text}")
-    return Fraction(number.text)
+    if len(number.text) > number_chars_max or len(exponent) > 6 or abs(int(exponent or 0)) > exponent_max:
+        raise SchemaInvalid(f"number out of range: {number.text[:100]}")
+    return Fraction(*Decimal(number.text).as_integer_ratio())  # Three times as fast as `Fraction(text)`.
 
 
 def canonical_json_text(value: Value) -> str:

@@ -15,6 +15,7 @@ from fractions import Fraction
 from typing import Any, Final
 
 from jsonschema import Draft7Validator, FormatChecker
+from msgspec import Struct
 
 from node.language.steps.base import Step, StepFailed
 from node.language.steps.json_text import decode_numbers
@@ -83,8 +84,7 @@ class _Outcome:
         self.score += other.score
 
 
-@dataclass(frozen=True, slots=True)
-class _Location:
+class _Location(Struct, frozen=True):
     """The current position in the document, with the schema nesting depth and the format checker."""
 
     name: str
@@ -290,7 +290,7 @@ def _validate_object(
         else:
             outcome.add("required", location, value, f"{name} is required")
     additional = schema.additional_properties
-    for name in sorted(value):
+    for name in sorted(value) if schema.pattern_properties or additional not in (None, True) else ():
         matched = _validate_pattern_properties(schema, name, value[name], outcome, location)
         if matched or name in schema.properties:
             continue

@@ -199,6 +199,7 @@ def test_values_are_looked_at_as_their_json() -> None:
 
 def test_numbers_too_large_for_exact_arithmetic_are_refused() -> None:
     assert refusal({"minimum": 1}, JsonNumber("1e999999999")) == "number out of range: 1e999999999"
+    assert refusal({"minimum": 1}, JsonNumber("1" * 5000)).startswith("number out of range")
 
 
 def test_strict_fails_with_the_number_of_errors() -> None:
