@@ -143,7 +143,8 @@ class WorkflowRegistry:
         # The same log entry may have deleted it.
         workflow = self._replica.state.workflows.get(row) or StoredWorkflow([version], {})
         view = _view(self._replica.state, workflow_id, workflow, version, payload=True)
-        if len(workflow.versions) > versions_max and details is not None:
+        # Finding unused versions scans the whole tenant, so they are deleted in batches.
+        if len(workflow.versions) > versions_max + versions_max // 20 and details is not None:
             await self._drop_oldest(row, workflow, version)
         # Includes the effects that other nodes declare.
         stored = self._replica.state.definitions.get(compiled.plan)

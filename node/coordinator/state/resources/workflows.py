@@ -23,7 +23,7 @@ from thaiyyal.api.workflows.names import LIVE, VersionPin
 labels_max: Final = 20
 """The maximum number of labels per workflow, including `live`."""
 versions_max: Final = 1000
-"""The maximum versions per workflow. Beyond it, the oldest that no label, execution or caller needs is deleted."""
+"""The versions that a workflow retains. At 5% more, the oldest that no label, execution or caller needs are deleted."""
 moves_retained_max: Final = 100
 """The number of label moves retained per workflow. Older ones remain in the audit log."""
 rollbacks_max: Final = 10

@@ -329,6 +329,15 @@ async def test_the_oldest_unused_version_is_deleted(node, art, monkeypatch):
     assert (await art.releases.usage("order")).executions == {3: 1}
 
 
+async def test_versions_beyond_the_limit_are_deleted_in_batches(node, art, monkeypatch):
+    monkeypatch.setattr(registry, "versions_max", 20)
+    counts = []
+    for number in range(3, 25):
+        await register(art, workflow_returning(number), stage=True)
+        counts.append(len((await request_as(node, ART, "GET", f"{ORDER}/versions?limit=50"))[1]["versions"]))
+    assert counts[-5:] == [20, 21, 20, 21, 20]
+
+
 async def test_invalid_release_options_are_rejected_with_the_field_name(art):
     for terms in (
         {"steps": [25, 5]},
