@@ -468,7 +468,10 @@ class ExecutionReader:
         """Return the events with `seq > after`. Raises NotFound."""
         x, plan = await self.live_or_ended(execution_id)
         events: list[ExecutionEvent] = []
-        for event in JournalExpander(plan).feed(list(x.journal)):
+        expansion, journal = JournalExpander(plan), list(x.journal)
+        for _ in expansion.skip(journal, after, _EVENTS_AT_ONCE):
+            await asyncio.sleep(0)
+        for event in expansion.feed(journal):
             if event.seq % _EVENTS_AT_ONCE == 0:
                 await asyncio.sleep(0)  # Blocking on a long history could cost the leadership.
             if event.seq > after:
@@ -504,6 +507,8 @@ class ExecutionReader:
                     x, plan = await self.live_or_ended(execution_id)
                     expansion.switch_plan(plan)
                 journal = x.journal
+                for _ in expansion.skip(journal, after, _EVENTS_AT_ONCE):
+                    await asyncio.sleep(0)
                 for event in expansion.feed(journal):
                     if event.seq > after:
                         yield event

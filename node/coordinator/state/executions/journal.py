@@ -141,6 +141,27 @@ class JournalExpander:
             self.entries_read += 1
             yield from self._events(entry)
 
+    def skip(self, entries: Sequence[JournalEntry], after: int, batch_size: int) -> Iterator[None]:
+        """Pass over the entries whose events all have `seq <= after`, and yield after each batch of entries."""
+        while self.entries_read < len(entries):
+            seq = self._seq + self._event_count(entries[self.entries_read])
+            if seq > after:
+                return
+            self._seq = seq
+            self.entries_read += 1
+            if self.entries_read % batch_size == 0:
+                yield
+
+    def _event_count(self, entry: JournalEntry) -> int:
+        if entry.kind == EntryKind.SCHEDULED:
+            return 1
+        if entry.kind == EntryKind.DONE:  # A step that ran has two events, and a skipped step has one.
+            steps, timings = steps_of(entry, self._plan), timings_of(entry)
+            return sum([2 if step in timings else 1 for step, _ in steps])
+        seq = self._seq
+        count, self._seq = len(list(self._events(entry))), seq
+        return count
+
     def _events(self, entry: JournalEntry) -> Iterator[ExecutionEvent]:
         kind = entry.kind
         if kind == EntryKind.DONE:
