@@ -2,13 +2,17 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 from datetime import UTC, datetime
+from itertools import pairwise
+from pathlib import Path
 
 import pytest
+from py_mini_racer._context import Context
 
 from tests.packages.failures import failing
 from thaiyyal.testing import run_step
-from thaiyyal_javascript import engines, run
+from thaiyyal_javascript import engine, engines, run
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -55,6 +59,40 @@ async def test_a_script_is_isolated_from_earlier_scripts_and_from_the_host():
 
 
 @pytest.mark.parametrize(
+    "leftover",
+    [
+        "Object.prototype.outcome = Promise.prototype.then = JSON.stringify = null",
+        "setTimeout(() => { for (;;); }, 300)",
+        "/(secret)/.test('secret')",
+    ],
+)
+async def test_a_script_leaves_nothing_for_the_next_one_in_its_process(leftover):
+    code = "await new Promise(go => setTimeout(go, 400)); return [RegExp.$1, typeof {}.outcome]"
+    assert await run_step(run, code=f"{leftover}; return 1") == 1
+    process = engines._idle[-1].process
+    assert await run_step(run, code=code) == ["", "undefined"]
+    assert engines._idle[-1].process is process
+
+
+async def test_a_script_does_not_rebuild_the_heap_that_isolates_share():
+    """Rebuilding V8's read-only heap causes more than 100 page faults."""
+    await run_step(run, code="")
+    stat = Path(f"/proc/{engines._idle[-1].process.pid}/stat")
+    faults = []
+    for _ in range(20):
+        await run_step(run, code="")
+        faults.append(int(stat.read_text().rpartition(")")[2].split()[7]))
+    assert min(after - before for before, after in pairwise(faults)) < 80
+
+
+async def test_a_script_that_sets_no_timer_runs_without_the_costly_calls_into_v8(monkeypatch):
+    monkeypatch.delattr(Context, "await_promise")
+    monkeypatch.delattr(Context, "call_function")
+    request = {"code": "return await input + 1", "input": "1", "mark": "ab", "result_bytes_max": 9}
+    assert await engine._answer(request) == {"result": "2", "lines": []}
+
+
+@pytest.mark.parametrize(
     ("code", "error", "text"),
     [
         ("let a = 1;\n\nreturn a.b.c", "script_failed", "^line 3: TypeError: Cannot read"),
@@ -97,6 +135,12 @@ async def test_a_process_is_used_again_however_much_memory_its_host_has():
     taken = b"x" * (256 << 20)
     assert await run_step(run, len(taken), code="return input") == len(taken)
     assert len(engines._idle) == 1
+
+
+async def test_ctrl_c_does_not_fail_a_later_script():
+    await run_step(run, code="")
+    engines._idle[-1].process.send_signal(signal.SIGINT)
+    assert await run_step(run, code="await new Promise(go => setTimeout(go, 50)); return 1") == 1
 
 
 async def test_a_cancelled_script_loses_its_process():

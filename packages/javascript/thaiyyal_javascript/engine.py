@@ -24,8 +24,10 @@ kept_bytes_max: Final = 200 << 20  # A process with a higher memory peak is not 
 # The JIT compiler is disabled, because it has caused most V8 vulnerabilities. This also disables WebAssembly.
 _FLAGS: Final = ("--single-threaded", "--jitless", f"--max-old-space-size={memory_bytes_max >> 20}")
 _FILE: Final = "script.js"
+# Assigning `script` to the returned object starts it. The library needs five round trips to V8's thread for a function
+# call, and one for an assignment. V8 compiles a function in parentheses at once, instead of parsing it twice.
 _AROUND: Final = r"""
-(() => {
+(function (mark) {
   const {parse, stringify} = JSON, lines = [];
   const later = setTimeout;  // the library's fails for 0, and never ends without a time
   globalThis.setTimeout = (call, ms, ...given) => later(call, Math.max(1, Number(ms) || 0), ...given);
@@ -36,9 +38,9 @@ _AROUND: Final = r"""
   for (const name of ["log", "info", "warn", "error", "debug"]) {
     console[name] = (...values) => { if (lines.length < 200) lines.push(values.map(shown).join(" ").slice(0, 2000)); };
   }
-  return async (script, given, mark) => {
+  const start = (async function (script, given) {
     const read = (_, value) => value?.[mark] === undefined ? value : Uint8Array.fromBase64(value[mark]);
-    const written = function (key, value) {
+    const written = (function (key, value) {
       const lost = typeof value === "number" && !Number.isFinite(value) ? `${value}: check the calculation`
         : value === null && this[key] instanceof Date ? "an invalid Date: check its source, or return null"
         : value instanceof Map ? "a Map: convert it with Object.fromEntries()"
@@ -46,27 +48,39 @@ _AROUND: Final = r"""
       if (lost) throw `${key ? `the field ${stringify(key.slice(0, 80))} of ` : ""}the result is ${lost}`;
       if (value instanceof Uint8Array) return {[mark]: Uint8Array.prototype.toBase64.call(value)};
       return typeof value === "string" ? value.toWellFormed() : value;
-    };
+    });
     try {
       const result = await script(given.includes(mark) ? parse(given, read) : parse(given));
-      return stringify({__proto__: null, result: stringify(result, written) ?? "null", lines});
+      return run.outcome = stringify({__proto__: null, result: stringify(result, written) ?? "null", lines});
     } catch (error) {
       const stack = error instanceof Error ? String(error.stack).slice(-4000) : "";
-      return stringify({__proto__: null, thrown: shown(error).slice(0, 2000), stack, lines});
+      return run.outcome = stringify({__proto__: null, thrown: shown(error).slice(0, 2000), stack, lines});
     }
-  };
-})()
-"""
+  });
+  const run = {__proto__: null, outcome: null, set script(script) { run.promise = start(script, run.input); }};
+  return run;
+})"""
 
 
 def main() -> None:
     sys.path.append(sys.argv[1])
-    from py_mini_racer import MiniRacer, init_mini_racer
+    from py_mini_racer import init_mini_racer, mini_racer
 
     init_mini_racer(flags=_FLAGS)
-    with MiniRacer():
-        _limit_memory()
-    line = socket.socket(fileno=0)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # After Ctrl-C, asyncio would cancel a later script.
+
+    async def serve() -> None:
+        # This isolate runs nothing. Without it, V8 would rebuild its process-wide read-only heap for each script.
+        with mini_racer():
+            with mini_racer():  # A script's empty isolate does not count toward its limit.
+                _limit_memory()
+            await _serve(socket.socket(fileno=0))
+
+    asyncio.run(serve())
+
+
+async def _serve(line: socket.socket) -> None:
+    """Respond to requests until the socket closes. Reading blocks the event loop, which has no other work then."""
     questions = line.makefile("rb")
     answer: dict[str, Any] = {}
     while True:
@@ -76,7 +90,7 @@ def main() -> None:
             return
         question = json.loads(questions.read(*HEAD.unpack(head)))
         signal.alarm(int(question["time_limit_s"]) + 5)  # Ends this process even if the host has died.
-        answer = asyncio.run(_answer(question))
+        answer = await _answer(question)
         answer["is_spent"] = _peak_bytes() > kept_bytes_max
         signal.alarm(0)
 
@@ -104,16 +118,17 @@ async def _answer(question: dict[str, Any]) -> dict[str, Any]:
 
     lines_count = question["code"].count("\n") + 1
     with mini_racer() as isolate:
-        around: Any = await isolate.eval_cancelable(_AROUND)
+        run: Any = isolate.eval(f"{_AROUND}({json.dumps(question['mark'])})")
         try:  # The code starts on line 1, so that V8's line numbers match the author's.
-            script = await isolate.eval_cancelable(
-                f"(async function (input) {{{question['code']}\n}})\n//# sourceURL={_FILE}"
-            )
+            script = isolate.eval(f"(async function (input) {{{question['code']}\n}})\n//# sourceURL={_FILE}")
         except JSEvalException as error:
             found = re.match(r".*?:(\d+): (.*)", str(error))
             text = f"line {min(int(found[1]), lines_count)}: {found[2]}" if found else str(error)
             return {"code": "invalid_data", "error": f"the code is not valid JavaScript: {text[:500]}"}
-        said = json.loads(await around(script, question["input"], question["mark"]))
+        run["input"] = question["input"]
+        run["script"] = script
+        # Awaiting a promise takes many calls into V8. Only a script that waits for a timer has not ended yet.
+        said = json.loads(run["outcome"] or await run["promise"])
     lines = [_whole(each) for each in said["lines"]]
     if "thrown" in said:
         if said["thrown"] == "RangeError: Array buffer allocation failed":
