@@ -302,11 +302,12 @@ class ReportHandler:
         if first is not None:
             first.settle()
         ran_s = duration_s(result) if result.timings else None
+        if ran_s is None and result.usage is not None:  # A step that only starts to wait has no timing.
+            ran_s = result.usage.wall_us / 1e6
         if ready is not None:
-            took_s = ran_s if ran_s is not None or result.usage is None else result.usage.wall_us / 1e6
-            ready.program.record_duration(key[1], took_s if result.error is None else None, is_io=is_io)
-            self._dispatcher.metrics.record_result(ready.program, key[1], result.error, took_s)
-        return ran_s
+            ready.program.record_duration(key[1], ran_s if result.error is None else None, is_io=is_io)
+            self._dispatcher.metrics.record_result(ready.program, key[1], result.error, ran_s)
+        return ran_s if result.timings or result.error is None else None
 
     def _account_usage(
         self,

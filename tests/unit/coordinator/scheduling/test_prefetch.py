@@ -5,11 +5,14 @@ from __future__ import annotations
 import heapq
 
 import pytest
+from msgspec.structs import replace
 
 from node.coordinator.leader.scheduling.prefetch import IDLE_S, START_PER_SLOT, PrefetchWindow
 from node.coordinator.settings import Settings
-from tests.unit.coordinator.plans import chain, done
+from node.language.messages import Usage
+from tests.unit.coordinator.plans import chain, done, waits
 from tests.unit.coordinator.rig import running
+from tests.waiting import until
 
 TARGET = 0.05
 
@@ -137,3 +140,14 @@ async def test_a_high_priority_task_overtakes_a_backlog_because_prefetch_is_limi
         assert ended.status == "completed"
         seen = [task.execution_id for task in rig.workers.seen]
         assert seen.index(high.id) <= 2 * START_PER_SLOT
+
+
+async def test_tasks_that_only_start_a_wait_widen_the_window(tmp_path):
+    plan = chain(1, effect="read")
+    async with running(tmp_path, {"plan": plan}, behave=lambda task: None) as rig:
+        rig.engine.leader.roster.detach("w1", "replaced")
+        rig.engine.leader.roster.attach("w1", rig.workers, capacity=640, slots=2)
+        await rig.engine.starts.start([rig.request() for _ in range(200)])
+        first = next(iter(rig.workers.running.values()))
+        rig.workers.finish(first.task, replace(waits(plan, 0, "signal", name="go"), usage=Usage(wall_us=10)))
+        await until(lambda: len(rig.workers.running) > 4 * START_PER_SLOT)
