@@ -337,7 +337,8 @@ class ApiServer:
                                     request, handler._connections, self._settings.connections_max
                                 )
                             handler.node.loop_share.mark_active()
-                            await handler.node.loop_share.take(REQUEST_UNITS)
+                            if handler.node.loop_share.is_shared:
+                                await handler.node.loop_share.take(REQUEST_UNITS)
                             routing.check_replica(authorizer, caller)
                         logged_partition.set(
                             "" if handler is routing.default else handler.node.partition.name

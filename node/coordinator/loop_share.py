@@ -4,7 +4,8 @@ A request needs about 15 iterations of the loop, and each lasts as long as the w
 partition works in *slices*: it begins only some requests at once, and proposes batches of a limited size. This is no
 rate limit, because the next slice starts as soon as the other work has had a few iterations.
 
-Work is counted in units of one start in a batch. A node with one partition has no slices.
+Work is counted in units of one start in a batch. A node with one partition slices only its batches of starts. Their
+first tasks then run between the slices, and the executions do not pile up in memory.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 SLICE_UNITS: Final = 64
-"""The size of a slice while another partition is active, about 2 ms of work."""
+"""The size of a slice while another partition is active or there is none, about 2 ms of work."""
 LONG_SLICE_UNITS: Final = 512
 """The size of a slice while the other partitions are idle. It costs no throughput, and lets their heartbeats pass."""
 REQUEST_UNITS: Final = 16
@@ -65,10 +66,10 @@ class LoopShare:
 
     @property
     def slice_units(self) -> int:
-        """The current size of a slice, if the loop is shared."""
+        """The current size of a slice."""
         activity = self._activity
         until = activity.others_until if activity.last is self else activity.last_until
-        return SLICE_UNITS if self._clock() < until else LONG_SLICE_UNITS
+        return LONG_SLICE_UNITS if self.is_shared and self._clock() >= until else SLICE_UNITS
 
     def mark_active(self) -> None:
         """Record that the partition is serving a client, which shortens the slices of the others."""
@@ -79,8 +80,6 @@ class LoopShare:
 
     async def take(self, units: int) -> None:
         """Wait until a slice has space for some work. Callers proceed in the order of their calls."""
-        if not self.is_shared:
-            return
         if not self._blocked:
             now = self._clock()
             if now - self._used_at > PAUSE_S:

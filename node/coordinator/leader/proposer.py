@@ -129,7 +129,7 @@ class Proposer:
         self._settings = settings
         self.on_caller: Callable[[Caller], None] = lambda caller: None
         """Called before each command that is submitted for a caller."""
-        self.loop_share = LoopShare()
+        self.loop_share = LoopShare(clock=asyncio.get_running_loop().time)
         """The partition's share of the event loop. A batch is no larger than one of its slices."""
         self._clock = clock
         self._rng = rng

@@ -43,7 +43,7 @@ async def slices_of(share: LoopShare, count: int, units: int) -> list[list[int]]
     return [each for each in slices if each]
 
 
-async def test_slices_are_short_only_while_another_partition_is_active() -> None:
+async def test_slices_are_long_only_while_the_other_partitions_are_idle() -> None:
     shares = Shares()
     shares.busy.mark_active()
     assert list(map(len, await slices_of(shares.busy, 4, LONG_SLICE_UNITS // 2))) == [2, 2]
@@ -54,7 +54,8 @@ async def test_slices_are_short_only_while_another_partition_is_active() -> None
     shares.now += ACTIVE_S
     assert await slices_of(shares.busy, 5, SLICE_UNITS // 2) == [[0, 1, 2, 3, 4]]
     shares.calm.close()
-    assert await slices_of(shares.busy, 3, LONG_SLICE_UNITS) == [[0, 1, 2]]
+    shares.now += 1
+    assert await slices_of(shares.busy, 3, SLICE_UNITS) == [[0], [1], [2]]
 
 
 async def test_a_partition_with_little_load_never_waits() -> None:
@@ -119,6 +120,19 @@ async def test_a_large_start_is_sliced_and_its_results_count_as_activity(tmp_pat
         views = [(view.id, view.status) for view in await starting]
         assert views == [(request.execution_id, "completed") for request in requests]
     assert shares.calm.slice_units == SLICE_UNITS
+
+
+async def test_a_large_start_is_also_sliced_on_a_node_with_one_partition(tmp_path) -> None:
+    async with running(tmp_path, {"plan": chain(1)}) as rig:
+        await rig.engine.starts.start([rig.request()], wait_s=10.0)  # This compiles the workflow.
+        leader = rig.engine.leader
+        leader.proposer.loop_share = LoopShare(clock=lambda: 0.0)
+        requests = [rig.request() for _ in range(4 * SLICE_UNITS)]
+        starting = asyncio.create_task(rig.engine.starts.start(requests))
+        await asyncio.sleep(0)
+        assert leader.proposer.commands_pending <= 2 * SLICE_UNITS
+        views = await starting
+        assert [view.id for view in views] == [request.execution_id for request in requests]
 
 
 async def test_a_partition_whose_threads_are_all_busy_blocks_no_other() -> None:
