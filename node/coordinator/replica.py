@@ -76,6 +76,7 @@ class Replica:
         self._begin_wanted = False  # A flush is waiting for a large batch to complete.
         self._flush_started = asyncio.Event()
         self._last_flush_index = self.applied_index
+        self._live_at_flush = len(self.state.executions)
         self._applying = self.applied_index
         self._vault = self.state.vault
         self._vault_revision = -1  # When `vault_index` was last computed.
@@ -170,6 +171,9 @@ class Replica:
             self._stores.add_ended(fx.finished)
             if self._stores.waiting >= self._settings.flush_rows_max:
                 self._flush_requested.set()
+        added = len(self.state.executions) - self._live_at_flush
+        if added >= self._settings.flush_new_executions_max and not self._stores.big_bytes:
+            self._flush_requested.set()
         if fx.moves and self._stores.add_recorded_events(fx.moves) >= self._settings.flush_moves_max:
             self._flush_requested.set()
         if fx.rewritten:
@@ -262,7 +266,7 @@ class Replica:
         """Flush every `flush_interval_s`, until an error occurs.
 
         The interval grows after large executions were written, and a flush starts early when many executions have
-        ended.
+        started or ended.
         """
         settings = self._settings
         while True:
@@ -331,6 +335,7 @@ class Replica:
         with self._swap:
             if not self._restoring:
                 self._last_flush_index = self.applied_index
+                self._live_at_flush = len(self.state.executions)
                 self._stores.begin(self.state, self.applied_index, self._term)
         self._flush_started.set()
 

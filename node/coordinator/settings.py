@@ -101,6 +101,9 @@ class Settings:
     flush_rows_max: int = 5_000
     """Number of unwritten finished executions that triggers an immediate flush, which limits memory use at high
     rates."""
+    flush_new_executions_max: int = 1_000
+    """Growth in the number of live executions that triggers an immediate flush, so that those that only wait leave
+    memory soon."""
     flush_moves_max: int = 50_000
     """Number of unwritten recording entries that triggers an immediate flush. Each takes about 300 bytes plus its
     values."""

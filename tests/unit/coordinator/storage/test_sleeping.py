@@ -428,3 +428,15 @@ async def test_a_replica_stops_when_a_read_finds_a_damaged_row(tmp_path):
             await rig.engine.executions.get(id)
         with pytest.raises(StoreDamaged):
             await asyncio.wait_for(rig.engine.replica.run_flushes(), 10)
+
+
+async def test_a_burst_of_starts_leaves_memory_before_the_next_periodic_flush(tmp_path):
+    settings = Settings(flush_interval_s=1e3, flush_interval_s_max=1e3, flush_new_executions_max=10)
+    async with running(
+        tmp_path, {"plan": PLAN}, behave=lambda task: waits(PLAN, 0, **SIGNAL), settings=settings, serve=True
+    ) as rig:
+        executions, stores = rig.engine.replica.state.executions, rig.engine.stores
+        for _ in range(45):
+            await rig.engine.starts.start([rig.request()])
+        await until(lambda: executions.sleeping.count >= 10)
+        assert stores.flushes <= 4
