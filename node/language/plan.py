@@ -143,6 +143,12 @@ class Plan:
         )
 
     @cached_property
+    def constant_names(self) -> frozenset[str | None]:
+        """The names in `context` that `context_constant` steps set."""
+        steps = [step.step for step in self.steps if step.type == "context_constant"]
+        return frozenset([name for step in steps for name in v2.context_names(step)])
+
+    @cached_property
     def has_handlers(self) -> bool:
         """Return whether the workflow has compensations or `finally` steps."""
         return any(body.is_finally or body.undoes is not None for body in self.bodies)

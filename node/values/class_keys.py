@@ -123,6 +123,14 @@ class ClassKeys:
         self._parts = parts or {}
         self._encryptors: dict[KeyScope, ClassEncryptor] = {}
 
+    def __eq__(self, other: object) -> bool:
+        """Return whether both objects have the same keys, and therefore decrypt exactly the same values."""
+        if not isinstance(other, ClassKeys):
+            return NotImplemented
+        return (self.tenant_key, self.seeds, self._parts) == (other.tenant_key, other.seeds, other._parts)
+
+    __hash__ = None  # type: ignore[assignment]
+
     def encryptor(self, key_scope: KeyScope) -> ClassEncryptor:
         """Return the encryptor for a key scope. Raises DataErased if a key is missing."""
         encryptor = self._find_encryptor(key_scope)

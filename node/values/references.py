@@ -127,8 +127,13 @@ def count_chunks(size: int) -> int:
 
 def object_path(objects: Path, digest: bytes) -> Path:
     """Return the path of an object below `<directory>/objects`."""
+    return Path(object_path_text(objects, digest))
+
+
+def object_path_text(objects: Path, digest: bytes) -> str:
+    """Return `object_path` as a string. Building and formatting a `Path` takes longer than a `stat` call."""
     name = digest.hex()
-    return objects / name[:2] / name
+    return f"{objects}/{name[:2]}/{name}"
 
 
 def split_hashes(joined: bytes) -> tuple[bytes, ...]:

@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 
 from node.errors import StorageFull
 from node.system.disk import sync_path
-from node.values.references import HASH_BYTES, object_path
+from node.values.references import HASH_BYTES, object_path, object_path_text
 
 log = logging.getLogger(__name__)
 
@@ -97,7 +97,7 @@ class ObjectStore:
         if size is None:
             return False
         try:
-            if self._path(digest).stat().st_size == size:
+            if os.stat(object_path_text(self._objects, digest)).st_size == size:
                 return True
         except FileNotFoundError:
             pass

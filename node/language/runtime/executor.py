@@ -41,7 +41,7 @@ from node.language.runtime.breakpoints import BreakpointEvaluator
 from node.language.runtime.input_digest import compute_input_digest
 from node.language.shared_values import computed_once
 from node.language.steps.base import RunState, Services, Suspend
-from node.language.v2.plan import ITEM, context_names
+from node.language.v2.plan import ITEM
 from node.language.v2.steps.code import TURN, has_session, spawn_of_turn
 from node.language.v2.steps.control import first_index_of
 from node.language.v2.value_previews import preview_value
@@ -279,7 +279,7 @@ class _SegmentRun:
         segment = self.segment
         continues = segment.edges_out if error is None else segment.error_edges
         if segment.shared_state and (continues or (error is None and self.plan.has_handlers)):
-            state = self.state.encode()
+            state = self.state.encode(self._inputs_in_context())
         is_handled = segment.error_edges or self.plan.code_step is not None
         response = failure.response if failure and is_handled and self.task.level >= 20 else None
         return SegmentResult(
@@ -295,6 +295,14 @@ class _SegmentRun:
             problems=self.problems,
             error_response=codec.encode(response) if response else None,
         )
+
+    def _inputs_in_context(self) -> set[str]:
+        """Return the constants that only repeat an input. The next task has the inputs, so the state omits them."""
+        plan, state = self.plan, self.state
+        if self.task.level < 21 or plan.language_version != 2 or GIVEN in plan.definition.step_types:
+            return set()
+        names = {name for name, value in state.inputs.items() if state.context_consts.get(name) is value}
+        return names and names - plan.constant_names
 
     def _usage_with_input_digest(self, error: StepError | None) -> Usage | None:
         """Return a usage record with the input digest of the segment's last step, if that step ran.
@@ -385,10 +393,9 @@ def initial_task_state(plan: Plan, task: Task) -> RunState:
 
 def _renew_context(plan: Plan, state: RunState) -> None:
     """Rebuild `context` from this execution's inputs, and preserve the constants that steps have set."""
-    constant_names = {
-        name for step in plan.steps if step.type == "context_constant" for name in context_names(step.step)
+    step_constants = {
+        name: value for name, value in state.context_consts.items() if name in plan.constant_names
     }
-    step_constants = {name: value for name, value in state.context_consts.items() if name in constant_names}
     state.context_consts = {**state.inputs, **step_constants}
     state.context = {**state.context_consts, **state.context_vars}
 

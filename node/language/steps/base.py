@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import inspect
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Protocol
@@ -399,8 +399,8 @@ class RunState:
             self.context_vars[name] = value
         self.context[name] = value
 
-    def encode(self) -> bytes:
-        """Serialize the shared state, without results, as an opaque blob."""
+    def encode(self, omitted: Container[str] = ()) -> bytes:
+        """Serialize the shared state as an opaque blob, without results and without the `omitted` constants."""
         return codec.encode(
             [
                 self.variables,
@@ -408,19 +408,22 @@ class RunState:
                 self.counter,
                 {key: [value, expiry] for key, (value, expiry) in self.cache.items()},
                 self.context_vars,
-                self.context_consts,
+                {name: value for name, value in self.context_consts.items() if name not in omitted},
                 self.http_calls,
                 self.executions,
             ]
         )
 
     def decode(self, blob: bytes) -> None:
-        """Load the shared state from `blob`, leaving the results unchanged. Raises `CodecError` if it is corrupt."""
+        """Load the shared state from `blob`, leaving the results unchanged. Raises `CodecError` if it is corrupt.
+
+        Each input is a constant too, unless the blob has a constant of that name.
+        """
         fields = codec.decode(blob)
         if type(fields) is not list or len(fields) < 8:
             raise codec.CodecError("the shared state of the execution is damaged")
         self.variables, self.accumulator, self.counter = fields[0], fields[1], fields[2]
         self.cache = {key: (value, expiry) for key, (value, expiry) in fields[3].items()}
-        self.context_vars, self.context_consts = fields[4], fields[5]
+        self.context_vars, self.context_consts = fields[4], {**self.inputs, **fields[5]}
         self.context = {**self.context_consts, **self.context_vars}
         self.http_calls, self.executions = fields[6], fields[7]

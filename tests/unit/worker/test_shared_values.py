@@ -3,22 +3,31 @@
 import hashlib
 import json
 import threading
+from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
+from node.features.privacy.protection.task_classifier import TaskClassifier
 from node.language import codec
 from node.language.messages import Task
 from node.language.steps.base import Services
-from node.values import credentials, recent_values
-from node.values.encryption import DataKey, TenantEncryptor
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.values import credentials, recent_values, runner_payloads
+from node.values.class_keys import ClassKeys, DataErased, class_encryptor_for
+from node.values.classified_format import KeyScope
+from node.values.encryption import DataKey, DecryptionFailed, TenantEncryptor
 from node.values.recent_values import RecentValues
 from node.values.references import CHUNK_BYTES, manifest_of, object_of
 from node.values.runner_payloads import PayloadExchange
 from node.worker.data_protection.task_access import TaskAccess
+from node.worker.messages import TaskKeys
 from node.worker.runtime.segment_executor import SegmentExecutor
 from tests.waiting import eventually
 
 ROWS = [{"id": float(n), "text": "links " * 200} for n in range(1000)]
+TENANT_KEY, SEED, ROW, FORK_ROW = b"t" * 32, b"s" * 16, b"r" * 13, b"f" * 13
+PERSONAL = KeyScope(ROW, ("personal",))
 
 
 class Store(PayloadExchange):
@@ -38,8 +47,18 @@ class Store(PayloadExchange):
         return self._put(encoded, "default")
 
 
-def run_items(store, body, count, encryptor=None):
-    """Return the results of a loop's body, which may read `inputs.rows` and `node.query`."""
+def load(executor, nodes, edges):
+    payload = json.dumps({"language": 2, "nodes": nodes, "edges": edges}).encode()
+    return executor.load(hashlib.sha256(payload).digest(), payload)
+
+
+def item_task(segment, index, results, context):
+    item = codec.encode({"item": None, "index": float(index)})
+    return Task("x", segment, (index,), 1, b"", results, None, context, item, None, "", None)
+
+
+def load_loop(executor, body):
+    """Return the plan of a loop and the segment of its body, which may read `inputs.rows` and `node.query`."""
     nodes = [
         {"id": "query", "type": "expression", "data": {"expression": "inputs.rows"}},
         {"id": "each", "type": "for_each"},
@@ -49,34 +68,45 @@ def run_items(store, body, count, encryptor=None):
         {"source": "query", "target": "each"},
         {"source": "each", "sourceHandle": "item", "target": "body"},
     ]
-    payload = json.dumps({"language": 2, "nodes": nodes, "edges": edges}).encode()
+    loaded = load(executor, nodes, edges)
+    return loaded, next(each.index for each in loaded.plan.segments if each.scope)
+
+
+def run_items(store, body, count, encryptor=None):
+    """Yield the results of a loop's body."""
     executor = SegmentExecutor(Services(), store)
-    loaded = executor.load(hashlib.sha256(payload).digest(), payload)
-    [segment] = [each for each in loaded.plan.segments if each.scope]
+    loaded, segment = load_loop(executor, body)
     rows = store.reference(encryptor.encrypt(codec.encode(ROWS)) if encryptor else codec.encode(ROWS))
     for n in range(count):
-        item, context = codec.encode({"item": None, "index": float(n)}), object_of([(b"\xa4rows", rows)])
-        task = Task("x", segment.index, (n,), 1, b"", {0: rows}, None, context, item, None, "", None)
+        task = item_task(segment, n, {0: rows}, object_of([(b"\xa4rows", rows)]))
         [output] = executor.run_now(loaded, task, TaskAccess(encryptor, None)).outputs.values()
         yield codec.decode(encryptor.decrypt(output) if encryptor else output)
 
 
-@pytest.mark.parametrize("is_encrypted", [False, True])
-def test_further_items_process_no_large_value(monkeypatch, is_encrypted):
-    store, processed = Store(), []
+@pytest.fixture
+def processed(monkeypatch):
+    """Return the sizes of the values that are decoded, decrypted or searched."""
+    processed = []
 
     def count(owner, name):
         function = getattr(owner, name)
 
-        def counted(*arguments):
+        def counted(*arguments, **named):
             processed.extend(len(each) for each in arguments if isinstance(each, bytes))
-            return function(*arguments)
+            return function(*arguments, **named)
 
         monkeypatch.setattr(owner, name, counted)
 
     count(codec, "decode")
     count(TenantEncryptor, "decrypt")
+    count(ClassKeys, "decrypt")
     count(credentials, "may_have_credentials")
+    return processed
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_further_items_process_no_large_value(processed, is_encrypted):
+    store = Store()
     encryptor = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12) if is_encrypted else None
     results = run_items(store, "inputs.rows[index].id + node.query[index].id", 20, encryptor)
     assert next(results) == 0
@@ -85,6 +115,126 @@ def test_further_items_process_no_large_value(monkeypatch, is_encrypted):
     assert list(results) == [2 * n for n in range(1, 20)]
     assert store.bytes_read == 0
     assert max(processed) < 100
+
+
+class ClassifiedLoop:
+    """Runs the items of a loop whose input `rows` and earlier result `query` are personal data."""
+
+    def __init__(self, body, encryptor=None):
+        store, self._encryptor = Store(), encryptor
+        self._executor = SegmentExecutor(Services(), store)
+        self._loaded, self._segment = load_loop(self._executor, body)
+        self._rows = store.reference(
+            class_encryptor_for(TENANT_KEY, PERSONAL, SEED).encrypt(codec.encode(ROWS))
+        )
+        n = encryptor.encrypt(codec.encode(7.0)) if encryptor else codec.encode(7.0)
+        self._context = object_of([(b"\xa4rows", self._rows), (b"\xa1n", n)])
+
+    def run(self, index, row=ROW, seeds=None, tenant_key=TENANT_KEY):
+        """Return the result of an item, and its key scopes."""
+        loaded, keys = self._loaded, TaskKeys(row, seeds or {ROW: SEED}, PERSONAL.classes)
+        classifier = TaskClassifier(tenant_key, keys, loaded.plan, loaded.flows, self._encryptor)
+        task = item_task(self._segment, index, {0: self._rows}, self._context)
+        access, scopes = TaskAccess(self._encryptor, None, transform=classifier), set()
+        [output] = self._executor.run_now(loaded, task, access).outputs.values()
+        output = self._encryptor.decrypt(output) if self._encryptor else output
+        return codec.decode(ClassKeys(TENANT_KEY, seeds={ROW: SEED}).decrypt(output, seen=scopes)), scopes
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+@pytest.mark.parametrize(
+    ("body", "scopes"),
+    [
+        ("inputs.rows[index].id", {PERSONAL}),
+        ("node.query[index].id", {PERSONAL}),
+        ("inputs.n - 7 + index", set()),
+    ],
+)
+def test_further_items_decrypt_no_large_classified_value_and_get_its_class(
+    processed, is_encrypted, body, scopes
+):
+    encryptor = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12) if is_encrypted else None
+    loop = ClassifiedLoop(body, encryptor)
+    assert loop.run(0) == (0, scopes)
+    assert max(processed) > 1_000_000
+    processed.clear()
+    assert [loop.run(n) for n in range(1, 5)] == [(n, scopes) for n in range(1, 5)]
+    assert max(processed) < 200
+
+
+@pytest.mark.parametrize(
+    ("keys", "error"),
+    [
+        ({"seeds": {FORK_ROW: SEED}}, DataErased),
+        ({"row": FORK_ROW, "seeds": {FORK_ROW: SEED}}, DataErased),  # Only the row of its origin is erased.
+        ({"seeds": {ROW: b"x" * 16}}, DecryptionFailed),
+        ({"tenant_key": b"x" * 32}, DecryptionFailed),
+    ],
+)
+def test_a_task_without_the_keys_does_not_get_what_another_has_decrypted(keys, error):
+    loop = ClassifiedLoop("inputs.rows[index].id")
+    assert loop.run(1)[0] == 1
+    with pytest.raises(error):
+        loop.run(2, **keys)
+    assert loop.run(3)[0] == 3
+
+
+def run_after_variable(level, *first):
+    """Return the shared state after a `variable` step, and the `context` that a later task then reads."""
+    nodes = [
+        *first,
+        {"id": "n", "type": "number", "data": {"value": 2}},
+        {"id": "store", "type": "variable", "data": {"var_name": "n", "var_op": "set"}},
+        {"id": "wait", "type": "wait_signal", "data": {"name": "go"}},
+        {"id": "read", "type": "expression", "data": {"expression": "[variables.n, context]"}},
+    ]
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(nodes)]
+    executor = SegmentExecutor(Services())
+    loaded = load(executor, nodes, edges)
+
+    def run(segment, inputs, state, **given):
+        context = codec.encode({"rows": ROWS, "flag": True} | given)
+        task = Task("x", segment.index, (), 1, b"", inputs, state, context, None, None, "", None)
+        return executor.run_now(loaded, replace(task, level=level, has_new_inputs=bool(given)))
+
+    state, results = None, {}
+    for segment in loaded.plan.segments[:-1]:
+        result = run(segment, results, state)
+        state, results = result.state or state, results | result.outputs
+
+    def read(**given):
+        [output] = run(loaded.plan.segments[-1], {len(nodes) - 2: b"\xc0"}, state, **given).outputs.values()
+        return codec.decode(output)
+
+    return state, read
+
+
+@pytest.mark.parametrize("level", [LEVEL_0_23, LEVEL_0_24])
+def test_the_shared_state_repeats_the_inputs_only_for_older_nodes(level):
+    state, read = run_after_variable(level)
+    assert (len(state) < 100) == (level == LEVEL_0_24)
+    assert read() == [2, {"rows": ROWS, "flag": True}]
+
+
+@pytest.mark.parametrize("value", [True, "other"])
+def test_a_constant_with_the_name_of_an_input_stays_in_the_shared_state(value):
+    data = {"context_values": [{"name": "flag", "value": value}]}
+    _, read = run_after_variable(LEVEL_0_24, {"id": "set", "type": "context_constant", "data": data})
+    assert read()[1] == {"rows": ROWS, "flag": value}
+    assert read(rows=[], flag=False)[1] == {"rows": [], "flag": value}
+
+
+def test_the_inputs_of_an_execution_are_searched_for_references_once(monkeypatch):
+    searched, find = [], runner_payloads.find_references
+    monkeypatch.setattr(
+        runner_payloads, "find_references", lambda value: searched.append(value) or find(value)
+    )
+    for text in "ab":
+        rows = Store().reference(codec.encode(f"{text} searched once"))
+        context = object_of([(b"\xa4rows", rows)])
+        found = [runner_payloads.task_payload_hashes(item_task(0, n, {}, context)) for n in range(3)]
+        assert found == [[find(rows)[0].hash]] * 3
+    assert len(searched) == 2
 
 
 @pytest.mark.parametrize("call", ["reverse(#)", "sort(#, x => -x.id)", "# + #", "slice(#, 1)"])

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from node.features.privacy.protection.decryption import decrypt_classified, decrypt_classified_inputs
 from node.features.privacy.protection.text_parts import TextParts
 from node.language import codec
 from node.language.classification.reads import ReadSet, StepFlow
@@ -136,17 +137,7 @@ class TaskClassifier(TaskTransform):
             raise DataErased("the classified data of this execution is erased")
         self._rows += enclosing_item_rows(task.item)
         steps = steps_to_run(task, self._plan.segments[task.segment].steps)
-        context, inputs = task.context, {}
-        if context is not None:
-            fields = fields_of(context) or []
-            for index, (name, value) in enumerate(fields):
-                decrypted, self._inputs[text_of_element(name) or ""] = self._decrypt(value)
-                fields[index] = name, decrypted
-            if fields:
-                context = object_of(fields)
-            else:  # The result of a `restart` step is encrypted as a whole if a person has supplied it.
-                context, label = self._decrypt(context)
-                self._inputs = {text_of_element(name) or "": label for name, _ in fields_of(context) or ()}
+        context, inputs = task.context and self._decrypt_inputs(task.context), {}
         for step, value in task.inputs.items():
             inputs[step], self._results[step] = self._decrypt(value)
         state, before = (None, _NONE) if task.state is None else self._decrypt(task.state)
@@ -174,14 +165,28 @@ class TaskClassifier(TaskTransform):
 
         `foreign_depth` is the depth for data under key rows that do not enclose the step.
         """
-        if self._tenant_encryptor is not None:
-            value = computed_once(self._tenant_encryptor.decrypt, value)
+        value = self._decrypt_unclassified(value)
         if not computed_once(may_contain_classified, value):
             return value, _NONE
-        locks: set[KeyScope] = set()
-        value, rows = self._keys.decrypt(value, seen=locks), self._rows
-        return value, _merge_labels(
-            [_Label(classes, rows.index(row) if row in rows else foreign_depth) for row, classes in locks]
+        value, scopes = computed_once(decrypt_classified, value, self._keys)
+        return value, self._label_of(scopes, foreign_depth)
+
+    def _decrypt_inputs(self, context: bytes) -> bytes:
+        """Return the decrypted inputs of the execution, and record the label of each."""
+        context = self._decrypt_unclassified(context)
+        if computed_once(may_contain_classified, context):
+            context, scopes = computed_once(decrypt_classified_inputs, context, self._keys)
+            self._inputs = {name: self._label_of(each) for name, each in scopes.items()}
+        return context
+
+    def _decrypt_unclassified(self, value: bytes) -> bytes:
+        encryptor = self._tenant_encryptor
+        return value if encryptor is None else computed_once(encryptor.decrypt, value)
+
+    def _label_of(self, scopes: Iterable[KeyScope], foreign_depth: int = 0) -> _Label:
+        rows = self._rows
+        return _merge_labels(
+            [_Label(classes, rows.index(row) if row in rows else foreign_depth) for row, classes in scopes]
         )
 
     def _decrypt_item(self, item: bytes) -> bytes:
