@@ -26,9 +26,15 @@ def load(count: int) -> list[dict[str, Any]]:
 
 @workflow("many-calls")
 async def many_calls(ctx: WorkflowContext, calls: int) -> None:
-    """Make the calls, ten at a time, and then wait for a signal."""
+    """Make the calls, ten at a time, and then wait for signals."""
     for first in range(0, calls, 10):
         await asyncio.gather(*(ctx.call(double, number=number) for number in range(first, first + 10)))
+    while True:
+        await ctx.signal("next")
+
+
+@workflow("waiting")
+async def waiting(ctx: WorkflowContext) -> None:
     await ctx.signal("end")
 
 

@@ -24,6 +24,7 @@ from thaiyyal._transport.credentials import find_local_access
 CALLS: Final = 10_000
 UPLOADED_ROWS: Final = 8_500  # 0.8 MB
 RESULT_ROWS: Final = 42_000  # 4 MB
+BATCH_STARTS: Final = 1000
 STALL_S_MAX: Final = 0.02
 _FLUSH_S: Final = 3.0  # A waiting execution goes to sleep at the node's next flush.
 
@@ -32,7 +33,14 @@ class _Api:
     """A blocking client that does not parse responses, so that it adds little to the node's time."""
 
     def __init__(self, node: Node) -> None:
-        self.address = f"{node.host}:{node.port}"
+        self.address, self._process = f"{node.host}:{node.port}", node.processes[0]
+        self._log_in()
+
+    def restart_node(self) -> None:
+        asyncio.run(self._process.restart())
+        self._log_in()
+
+    def _log_in(self) -> None:
         access = find_local_access(f"http://{self.address}")
         self._headers = {"Content-Type": "application/json"}
         if access is not None:
@@ -50,11 +58,12 @@ class _Api:
         body = json.dumps({"workflow_id": workflow, "inputs": inputs, **options}).encode()
         return str(json.loads(self.send("POST", "/v1/executions", body))["id"])
 
-    def stall_row(self, case: str, work: Callable[[], object]) -> Row:
+    def stall_row(self, case: str, work: Callable[[], object], prepare: Callable[[], object] = object) -> Row:
         """Return the slowest health check during `work`, in the run that other processes disturbed least."""
         stalls = []
         with ThreadPoolExecutor(1) as thread:
             for _ in range(5):
+                prepare()
                 job, longest = thread.submit(work), 0.0
                 while not (longest and job.done()):
                     longest = max(longest, shortest_s(partial(self.send, "GET", "/healthz"), 1))
@@ -68,7 +77,7 @@ async def rows() -> AsyncIterator[Row]:
     async with running_nodes(nodes=1, data_parent=None, steps=()) as node:
         api, files = _Api(node), [file_of("benchmarks.harness.reading_app")]
         await asyncio.to_thread(apply_project, api.address, steps=(), workflows=files)
-        for measure in (_upload_rows, _result_rows, _history_rows):
+        for measure in (_upload_rows, _result_rows, _history_rows, _batch_rows):
             for row in await asyncio.to_thread(measure, api):
                 yield row
 
@@ -100,6 +109,8 @@ def _result_rows(api: _Api) -> list[Row]:
         partial(api.send, "GET", f"/v1/executions/{api.start('large-result', {'count': size}, wait_s=60)}")
         for size in (RESULT_ROWS, RESULT_ROWS // 10)
     )
+    start = {"workflow_id": "large-result", "inputs": {"count": RESULT_ROWS}}
+    batch = json.dumps({"executions": [start], "wait_s": 60}).encode()
     case, plain_s = "Result of 4 MB", shortest_s(partial(json.dumps, json.loads(read())), 5)
     return [
         Row(
@@ -112,15 +123,26 @@ def _result_rows(api: _Api) -> list[Row]:
             shortest_s(read_tenth, 5),
         ),
         api.stall_row(case, read),
+        api.stall_row(f"{case} in a batch", partial(api.send, "POST", "/v1/executions:batch", batch)),
     ]
+
+
+def _batch_rows(api: _Api) -> list[Row]:
+    starts = [{"workflow_id": "waiting", "tags": {"number": str(number)}} for number in range(BATCH_STARTS)]
+    start = partial(api.send, "POST", "/v1/executions:batch", json.dumps({"executions": starts}).encode())
+    return [api.stall_row("Batch of 1,000 starts", start, partial(sleep, _FLUSH_S))]
 
 
 def _history_rows(api: _Api) -> list[Row]:
     sizes = (10, CALLS // 10, CALLS)
     ids = {calls: api.start("many-calls", {"calls": calls}, tags={"calls": str(calls)}) for calls in sizes}
-    for calls, id in ids.items():
-        while json.loads(api.send("GET", f"/v1/executions/{id}"))["calls_total"] <= calls:
+
+    def wait_for_call(id: str, number: int) -> None:
+        while json.loads(api.send("GET", f"/v1/executions/{id}"))["calls_total"] <= number:
             sleep(0.2)
+
+    for calls, id in ids.items():
+        wait_for_call(id, calls)
     sleep(_FLUSH_S)
     program, folder = program_and_folder(None)
 
@@ -131,6 +153,16 @@ def _history_rows(api: _Api) -> list[Row]:
     def list_row(calls: int) -> None:
         api.send("GET", f"/v1/executions?tag=calls:{calls}")
 
+    def signal(calls: int) -> None:
+        sent = json.loads(api.send("POST", f"/v1/executions/{ids[calls]}/signals/next", b"{}"))
+        wait_for_call(ids[calls], sent["calls_total"])
+
+    def forget_function() -> None:
+        """Make the next signal replay the function, as it does after a minute without events."""
+        api.restart_node()
+        signal(10)
+        sleep(_FLUSH_S)
+
     found = []
     for case, interface, work, repeats in (
         ("List row of a sleeping execution with 10,000 calls", "HTTP", list_row, 20),
@@ -139,4 +171,5 @@ def _history_rows(api: _Api) -> list[Row]:
         few_s, tenth_s, full_s = (shortest_s(partial(work, calls), repeats) for calls in sizes)
         found.append(Row(case, interface, full_s, "10 calls", few_s, 2, tenth_s))
         found.append(api.stall_row(case, partial(work, CALLS)))
-    return found
+    case = "Signal to a sleeping execution with 10,000 calls"
+    return [*found, api.stall_row(case, partial(signal, CALLS), forget_function)]

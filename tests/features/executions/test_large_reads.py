@@ -67,6 +67,23 @@ def test_one_process_converts_uploads_downloads_and_results(admin, converters):
     assert (len(converters), len(set(converters))) == (5, 1)
 
 
+def test_the_process_renders_the_responses_of_a_batch_a_signal_and_a_cancellation(admin, converters):
+    waits = [step(name, "wait_signal", name=name) for name in ("one", "two")]
+    workflow = flow(step("echo", "expression", expression="inputs.rows"), *waits, edges="echo>one one>two")
+    inputs = {"rows": {"$payload": upload(admin, ROWS)}}
+    id = admin.start(workflow, inputs)["id"]
+    eventually(lambda: admin.get(f"/v1/executions/{id}")["status"] == "waiting")
+    batch = {"executions": [{"workflow": ECHO, "inputs": inputs}], "wait_s": 60}
+    for send in (
+        lambda: admin.send("POST", "/v1/executions:batch", batch)["executions"][0],
+        lambda: admin.post(f"/v1/executions/{id}/signals/one"),
+        lambda: admin.post(f"/v1/executions/{id}/cancel"),
+    ):
+        converters.clear()
+        assert send()["node_results"]["echo"] == ROWS
+        assert len(converters) == 1
+
+
 def test_a_process_is_replaced_after_its_death_and_after_a_very_large_job(admin, converters, monkeypatch):
     name = upload(admin, ROWS)
     os.kill(converters[0].pid, signal.SIGKILL)

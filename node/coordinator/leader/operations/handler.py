@@ -106,7 +106,7 @@ class OperationHandler:
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> ExecutionView:
         """Cancel an execution, durably on return. Raises NotFound, or Conflict if it has already ended."""
-        self._executions.live(execution_id)
+        _loaded = await self._executions.load(execution_id)
         try:
             x = await self._commands.propose(c.Cancel(execution_id, reason[:1000]), size=len(reason))
         except NotFound:

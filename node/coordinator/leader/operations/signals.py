@@ -127,7 +127,7 @@ class SignalHandler:
         step will wait for the signal, if it does not have its declared type, if it is an invalid or unauthorized
         decision, or if the key was used with another `digest`.
         """
-        self._executions.live(id)  # A caller without access gets that error, even under overload.
+        x = await self._executions.load(id)  # A caller without access gets that error, even under overload.
         overloaded = self._admission.signal_refusal(self._replica.state)
         if overloaded is not None and self._leadership.is_leading:
             raise overloaded

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from itertools import batched
-from typing import Final
+from typing import Final, cast
 
 from msgspec.structs import replace
 
@@ -39,11 +39,12 @@ from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import StartAccepted
-from node.coordinator.state.executions.execution import AttemptKey, Execution, decode_execution
+from node.coordinator.state.executions.execution import AttemptKey, Execution
 from node.coordinator.state.executions.journal import JournalExpander
 from node.coordinator.state.executions.outline import ExecutionOutline
 from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG, SleepGroup, tag_hash
+from node.coordinator.state.executions.sliced_decoding import Slices, decode_in_slices
 from node.coordinator.state.state import decode_control
 from node.coordinator.state.store.history import SEARCHED_ROWS_MAX, HistoryFilter
 from node.coordinator.state.store.history_copy import decode_record
@@ -147,6 +148,16 @@ class ExecutionReader:
             self._check_access(x)
         return x
 
+    async def load(self, execution_id: str) -> Execution | None:
+        """Return the same as `live`, and let other tasks run while the long history of a sleeping one is decoded.
+
+        It is not decoded again while the caller refers to it.
+        """
+        executions, _loaded = self._replica.state.executions, None
+        if execution_id not in executions.awake:
+            _loaded = await _run_slices(executions.sleeping.get_in_slices(execution_id))
+        return self.live(execution_id)
+
     def _check_access(self, x: Execution) -> None:
         """Raise NotFound if the execution is hidden from the caller, or Forbidden if the action is not allowed."""
         caller = current_caller()
@@ -205,12 +216,12 @@ class ExecutionReader:
         ):
             found = await self._history_transfer.fetch_record(execution_id)
             record = decode_record(found) if found else None
-        return self._from_record(execution_id, record)
+        return await self._from_record(execution_id, record)
 
-    def _from_record(
+    async def _from_record(
         self, execution_id: str, record: tuple[bytes, bytes] | None
     ) -> tuple[Execution, ControlPlan]:
-        x = decode_execution(record[0]) if record is not None else None
+        x = await _run_slices(decode_in_slices(record[0])) if record is not None else None
         if record is None or x is None:
             raise _not_found(execution_id)
         self._check_access(x)
@@ -231,7 +242,7 @@ class ExecutionReader:
         unless the caller waits for the end or the execution has only just started.
         """
         await self._commands.read_barrier(stale=stale)
-        x = self.live(execution_id)
+        x = await self.load(execution_id)
         if x is None:
             return await self.ended_view(execution_id, steps=steps)
         if wait_s > 0:
@@ -284,7 +295,10 @@ class ExecutionReader:
                 else:
                     views.append(
                         view_of(
-                            *self._from_record(id, records[id]), nobody_runs, steps=steps, meters=self.meters
+                            *await self._from_record(id, records[id]),
+                            nobody_runs,
+                            steps=steps,
+                            meters=self.meters,
                         )
                     )
             except ThaiyyalError as error:
@@ -482,7 +496,7 @@ class ExecutionReader:
 
     async def live_or_ended(self, execution_id: str) -> tuple[Execution, ControlPlan]:
         """Return a live or ended execution and its plan. Raises NotFound."""
-        x = self.live(execution_id)
+        x = await self.load(execution_id)
         if x is not None:
             return x, self._replica.state.definitions[x.plan].plan
         return await self.ended(execution_id)
@@ -523,6 +537,15 @@ class ExecutionReader:
                     x, _ = await self.live_or_ended(execution_id)
         finally:
             self._waiters.unfollow(execution_id, wake)
+
+
+async def _run_slices[T](slices: Slices[T]) -> T:
+    while True:
+        try:
+            next(slices)
+        except StopIteration as ended:
+            return cast("T", ended.value)
+        await asyncio.sleep(0)
 
 
 def _not_found(execution_id: str) -> NotFound:

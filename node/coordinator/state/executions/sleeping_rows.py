@@ -24,6 +24,7 @@ from node.coordinator.engine import ExecutionSummary
 from node.coordinator.state.executions.execution import Execution, decode_execution
 from node.coordinator.state.executions.outline import ExecutionOutline, decode_without_history
 from node.coordinator.state.executions.sleep import SleepGroup, tag_hashes
+from node.coordinator.state.executions.sliced_decoding import UNSLICED_BYTES_MAX, Slices, decode_in_slices
 from node.coordinator.state.store.sqlite import StoreCorrupt, StoreDamaged
 from node.coordinator.state.tables import Columns, SqliteTable, SqlReader, encode
 from node.errors import Unavailable
@@ -62,6 +63,7 @@ LARGE_ROW_BYTES: Final = 8 * 1024
 """The size from which the outline of a row is cached. Reading a smaller row takes only microseconds."""
 OUTLINES_MAX: Final = 2048
 """The most cached outlines, about 1 KiB each. The least recently used one is dropped."""
+_DECODE_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError, TypeError)
 GroupFilter = Callable[[SleepGroup], bool]
 DuePosition = tuple[float, int]
 """(deadline, execution number), a position in the index of timers."""
@@ -177,6 +179,21 @@ class SleepingRows:
             x = self._in_use[id] = self._decode(number, id, row, decode_execution)
         return x
 
+    def get_in_slices(self, id: str) -> Slices[Execution | None]:
+        """Return the same as `get`, which then costs nothing while the caller refers to the execution.
+
+        The state may change between the slices.
+        """
+        for number, row in self._current_rows(id) if self.count and id not in self._in_use else ():
+            try:
+                x = yield from decode_in_slices(row)
+            except _DECODE_ERRORS:
+                break  # `get` reports the damage.
+            is_current = len(row) <= UNSLICED_BYTES_MAX or self._current_rows(id) == [(number, row)]
+            if is_current and (x.number, x.id) == (number, id):
+                return self._in_use.setdefault(id, x)
+        return self.get(id)
+
     def outline(self, id: str, summarize: Callable[[Execution], ExecutionSummary]) -> ExecutionOutline | None:
         """Return the outline of a sleeping execution, or None. Raises `StoreDamaged`.
 
@@ -268,7 +285,7 @@ class SleepingRows:
     def _decode(self, number: int, id: str, row: bytes, decode: Callable[[bytes], Execution]) -> Execution:
         try:
             x = decode(row)
-        except (msgspec.DecodeError, UnicodeDecodeError, TypeError) as error:
+        except _DECODE_ERRORS as error:
             raise self._damaged(f"execution {id}: {error}") from error
         if (x.number, x.id) != (number, id):
             raise self._damaged(f"the row of execution {id} contains another execution")

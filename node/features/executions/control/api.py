@@ -39,7 +39,6 @@ from node.api.requests.short_ids import execution_id_of
 from node.api.requests.signal_digest import signal_digest
 from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
@@ -70,6 +69,7 @@ from node.features.executions.control.queries import (
     ForecastFork,
     OperateOnExecution,
 )
+from node.features.executions.lifecycle.rendering import reply_with_execution
 from node.language.v2.steps.approval_decisions import signal_chars_max
 from node.schema.json_fields import Doc, Flattened
 from node.telemetry.trace_ids import current_trace
@@ -220,7 +220,7 @@ def _operation_route(request: str, name: str, value: str = "", *, body_optional:
 async def cancel(call: Call, body: CancelBody) -> AnyReply:
     """Cancel an execution. The response is 202 once `cancelling` is durable, or 200 if it has ended by then."""
     view = await call.call_leader(CancelExecution(await execution_id_of(call), reason=body.reason))
-    return execution_reply(view)
+    return await reply_with_execution(call, view)
 
 
 @Route(
@@ -418,8 +418,8 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
             await _check_before_storing(call, id, body)
         if body.dry_run:
             return Reply(as_json(render(await call.call_leader(ForecastFork(id, operation)))))
-        return execution_reply(
-            await call.call_leader(OperateOnExecution(id, operation, key=key or "")), is_new=True
+        return await reply_with_execution(
+            call, await call.call_leader(OperateOnExecution(id, operation, key=key or "")), is_new=True
         )
 
 
@@ -464,20 +464,22 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
         if not address or body.step:
             raise invalid_value("start", "needs WORKFLOW/KEY in place of the execution ID, and no `step`")
         first = KeyedSignal(name, payload, key or None, digest=digest)
-        return execution_reply(await signal_or_start(call, address, first, body.start, body.payload))
+        return await reply_with_execution(
+            call, await signal_or_start(call, address, first, body.start, body.payload)
+        )
     id = await execution_id_of(call)
     await refuse_rounded_decimals(call, body.payload, payload, signal=name, execution_id=id)
     if address:
         by_key = SendSignalByKey(id, name, payload, key, step, path, digest=digest)
-        return execution_reply(await signal_by_key(call, address, by_key))
+        return await reply_with_execution(call, await signal_by_key(call, address, by_key))
     to_step = SendSignalToStep(id, name, payload, key, step, path, digest=digest)
-    return execution_reply(await call.call_leader(to_step))
+    return await reply_with_execution(call, await call.call_leader(to_step))
 
 
 async def _operate(call: Call, operation: Operation, key: str | None) -> AnyReply:
     key = idempotency_key_of(call, key)
     view = await call.call_leader(OperateOnExecution(await execution_id_of(call), operation, key=key or ""))
-    return execution_reply(view)
+    return await reply_with_execution(call, view)
 
 
 SCHEMAS: Final[dict[str, Json]] = {

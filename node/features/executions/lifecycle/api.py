@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from functools import partial
 from typing import Annotated, Any, Final, get_args
 
@@ -182,12 +182,13 @@ async def start_batch(call: Call) -> AnyReply:
     for position, view in enumerate(views):
         if isinstance(view, ExecutionView) and view.combines_starts:
             views[position] = await without_hidden_data(call, view)
-    started, parts = iter(views), list[bytes]()
+    json_of = await value_renderer(call, *[view for view in views if isinstance(view, ExecutionView)])
+    started, parts = iter(views), list[bytes | memoryview]()
     for position, result in enumerate(results):
         if position and not position % SLICE_UNITS:
             await call.node.loop_share.take(SLICE_UNITS)
-        parts.append(_batch_entry(next(started) if result is None else result))
-    return Reply(b'{"executions":[' + b",".join(parts) + b"]}\n")
+        parts += b",", _batch_entry(next(started) if result is None else result, json_of)
+    return Reply(b"".join([b'{"executions":[', *parts[1:], b"]}\n"]))  # Large results are copied only once.
 
 
 @Route(
@@ -220,7 +221,7 @@ async def get_execution(
         with acting_as(replace(call.caller, wants_masks=True)):  # This response is discarded.
             await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
     found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
-    json_of = await value_renderer(call, found.view, found.inputs or b"")
+    json_of = await value_renderer(call, found.view, inputs=found.inputs or b"")
     inputs_json = b"{}" if found.inputs is None else json_of(found.inputs)
     execution = await render_execution(found.view, json_of)
     body = b'%b,"inputs":%b}\n' % (execution.removesuffix(b"}\n"), inputs_json)
@@ -435,7 +436,9 @@ def _last_event_id(call: Call) -> int:
         raise invalid_query("after", str(error)) from None
 
 
-def _batch_entry(result: ExecutionView | ThaiyyalError) -> bytes:
+def _batch_entry(
+    result: ExecutionView | ThaiyyalError, json_of: Callable[[bytes], bytes]
+) -> bytes | memoryview:
     if isinstance(result, ThaiyyalError):
         return b'{"problem":' + msgspec_json.encode(problem_object(result)) + b"}"
-    return execution_json(result).rstrip()
+    return memoryview(execution_json(result, json_of))[:-1]  # without the newline

@@ -8,7 +8,8 @@ from itertools import batched
 from typing import Final
 
 from node.api.call import Call
-from node.api.responses.render import execution_json, steps_array, value_json
+from node.api.responses.render import execution_json, execution_reply, steps_array, value_json
+from node.api.responses.replies import Reply
 from node.coordinator.engine import ExecutionView
 from node.features.executions.payloads.background import JsonConverter
 
@@ -27,15 +28,20 @@ async def render_execution(view: ExecutionView, json_of: Callable[[bytes], bytes
     return execution_json(view, json_of, b"[%b]" % b",".join(parts))
 
 
-async def value_renderer(call: Call, view: ExecutionView, inputs: bytes = b"") -> Callable[[bytes], bytes]:
-    """Return a `value_json` for which a helper process has already converted the view's values, if they are large.
+async def reply_with_execution(call: Call, view: ExecutionView, *, is_new: bool = False) -> Reply:
+    """Return the same as `execution_reply`, and convert large results in a helper process."""
+    return execution_reply(view, await value_renderer(call, view), is_new=is_new)
+
+
+async def value_renderer(call: Call, *views: ExecutionView, inputs: bytes = b"") -> Callable[[bytes], bytes]:
+    """Return a `value_json` for which a helper process has already converted the views' values, if they are large.
 
     If that process fails, the function converts them itself, because the request may already have taken effect.
     """
-    if sum(map(len, view.node_results.values()), len(inputs)) <= ON_LOOP_BYTES_MAX:
+    values = [
+        value for view in views for value in view.node_results.values()
+    ]  # These include the final output.
+    if sum(map(len, values), len(inputs)) <= ON_LOOP_BYTES_MAX:
         return value_json
-    values = list(
-        filter(None, (*view.node_results.values(), inputs))
-    )  # The final output is one of the results.
-    documents = await call.node.service(JsonConverter).render(values)
+    documents = await call.node.service(JsonConverter).render([*values, inputs] if inputs else values)
     return lambda value: documents.get(value) or value_json(value)

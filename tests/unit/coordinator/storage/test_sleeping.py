@@ -15,7 +15,9 @@ from node.coordinator.leader.reads.views import nobody_runs, summary_of
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings, with_limits
 from node.coordinator.state.effects import FeatureRecord
-from node.coordinator.state.executions import sleeping_rows
+from node.coordinator.state.executions import sleeping_rows, sliced_decoding
+from node.coordinator.state.executions.call_history import Call, CallEvent, CallHistory
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.trigger_origin import UNLIMITED, TriggerOrigin
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
@@ -120,6 +122,59 @@ async def test_the_outline_of_a_large_row_is_read_once_until_the_execution_chang
     assert executions.sleeping.outline("b", summarize) is None
     await replica.flush()
     assert executions.sleeping.outline("b", summarize) is None
+
+
+@pytest.fixture
+def small_slices(monkeypatch):
+    for module in (sliced_decoding, sleeping_rows):
+        monkeypatch.setattr(module, "UNSLICED_BYTES_MAX", 0)
+    monkeypatch.setattr(sliced_decoding, "ENTRIES_AT_ONCE", 2)
+
+
+def finish(slices):
+    """Return the result of a sliced computation, and the number of its remaining pauses."""
+    pauses = 0
+    while True:
+        try:
+            next(slices)
+        except StopIteration as ended:
+            return ended.value, pauses
+        pauses += 1
+
+
+@pytest.mark.usefixtures("small_slices")
+async def test_a_row_that_is_decoded_in_slices_is_the_same(replica):
+    replica.wait("a")
+    calls = [Call("step", bytes([n]), "a.py:1", n) for n in range(9)]
+    history = CallHistory("seed", 1.0, calls, [CallEvent(0, n, 2.0) for n in range(8)], python="3.15")
+    row = encode_execution(replace(replica.state.executions["a"], calls=history))
+    x, pauses = finish(sliced_decoding.decode_in_slices(row))
+    assert x == decode_execution(row)
+    assert pauses == 1 + (len(x.journal) + 1) // 2 + 5 + 4
+
+
+@pytest.mark.usefixtures("small_slices")
+@pytest.mark.parametrize("meanwhile", ["nothing", "read", "wakes", "sleeps again", "ends"])
+async def test_a_read_in_slices_returns_the_current_execution(replica, meanwhile):
+    replica.wait("a")
+    await replica.flush()
+    executions = replica.state.executions
+    await until(lambda: not executions.sleeping._in_use)
+    slices = executions.sleeping.get_in_slices("a")
+    next(slices)
+    other = executions["a"] if meanwhile == "read" else None
+    if meanwhile in ("wakes", "sleeps again"):
+        replica.do(c.Signal("a", "other", b"\x01"))
+    if meanwhile == "ends":
+        replica.cancel("a")
+    if meanwhile == "sleeps again":
+        await replica.flush()
+    x, _ = finish(slices)
+    if meanwhile in ("wakes", "ends"):
+        assert x is None
+    else:
+        assert x is executions["a"] is (other or x)
+        assert bool(x.signals) == (meanwhile == "sleeps again")
 
 
 async def test_nothing_sleeps_while_an_older_release_may_read_the_store(tmp_path):
