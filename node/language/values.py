@@ -568,6 +568,9 @@ def with_floats(value: Value) -> Value:
     return value
 
 
+_UNCONVERTED: Final = frozenset({str, float, bool, type(None)})
+
+
 def from_json(data: Any, *, from_caller: bool = False) -> Value:
     """Convert plain JSON data to a value.
 
@@ -579,16 +582,22 @@ def from_json(data: Any, *, from_caller: bool = False) -> Value:
     digits.
     """
     kind = type(data)
-    if kind is str or data is None or kind is bool or kind is float:
+    if kind in _UNCONVERTED:
         return data
     if kind is int:
         return float(data) if -INTEGER_EXACT_MAX <= data <= INTEGER_EXACT_MAX else normalize_integer(data)
-    if kind is list:
-        return [from_json(item, from_caller=from_caller) for item in data]
+    if kind is list:  # Most items need no conversion, so they are checked here, which saves a call.
+        return [
+            item if type(item) in _UNCONVERTED else from_json(item, from_caller=from_caller) for item in data
+        ]
     if kind is dict:
         if len(data) == 1 and type(name := data.get("$float")) is str and name in _FLOAT_NAMES:
             return dict(data) if from_caller else _FLOAT_NAMES[name]
         if "$bytes" in data and (found := _bytes_of(data)) is not None:
             return found
-        return {key: from_json(item, from_caller=from_caller) for key, item in data.items()}
+        converted = data.copy()
+        for key, item in data.items():
+            if type(item) not in _UNCONVERTED:
+                converted[key] = from_json(item, from_caller=from_caller)
+        return converted
     raise TypeError(f"{kind.__name__} is not JSON data")
