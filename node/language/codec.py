@@ -110,12 +110,10 @@ def _containers_at_most(data: bytes) -> int:
 
 
 def _is_within_depth(value: Value) -> bool:
-    language_version = [value]
+    level = [value]
     for _ in range(depth_max):
-        language_version = [
-            child for item in language_version for child in _children(item) if type(child) in _CONTAINERS
-        ]
-        if not language_version:
+        level = [child for item in level for child in _children(item) if type(child) in _CONTAINERS]
+        if not level:
             return True
     return False
 

@@ -23,6 +23,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from datetime import datetime
+from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from node.errors import NotFound
@@ -521,13 +522,15 @@ def _plain_number(text: str) -> int | float:
         return float(text)
 
 
+_UNCONVERTED_RESULTS: Final = frozenset({float, bool, NoneType})
+
+
 def from_result(value: Any, origin: str) -> Value:
     """Convert a function's result to a value of the language.
 
     Raises `StepFailed`, naming `origin` and the location of the unsupported value.
     """
-    kind = type(value)
-    if kind is float or value is None or kind is bool:
+    if type(value) in _UNCONVERTED_RESULTS:
         return value
     try:
         return _from_result(value, None)
@@ -547,16 +550,19 @@ class _UnsupportedValue(Exception):
 
 def _from_result(value: Any, location: _ValuePath) -> Value:
     kind = type(value)
-    if kind is float or value is None or kind is bool:
+    if kind in _UNCONVERTED_RESULTS:
         return value
     if kind is str:
         return _text(value, location)
     if kind is int:
         return _number(value, location)
     if kind is dict:
-        return {
-            _key(key, value, location): _from_result(item, (location, key)) for key, item in value.items()
-        }
+        fields = {}
+        for key, item in value.items():  # Most keys and fields are checked here, which saves calls.
+            name = key if type(key) is str and key.isascii() else _key(key, value, location)
+            is_ready = item.isascii() if type(item) is str else type(item) in _UNCONVERTED_RESULTS
+            fields[name] = item if is_ready else _from_result(item, (location, key))
+        return fields
     if isinstance(value, list | tuple):
         return [_from_result(item, (location, index)) for index, item in enumerate(value)]
     if isinstance(value, datetime) and value.utcoffset() is not None:
