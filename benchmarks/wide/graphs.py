@@ -153,3 +153,9 @@ async def rows() -> AsyncIterator[Row]:
             tenth_s, seconds = [await _run_s(node, workflow, each) for each in (size // 10, size)]
             interface = "Code" if isinstance(workflow, str) else "Graph"
             yield Row(case, interface, seconds, baseline, await cpu_s(plain(size), 2), None, tenth_s)
+        # An input of this size is still sent with each task.
+        bare_s, seconds = [
+            await cpu_s(partial(node.run, "loop", items(500) | {"rows": make_rows(count=size)}))
+            for size in (0, 250)
+        ]
+        yield Row("500 loop items beside an input of 25 KB", "Graph", seconds, "No input", bare_s)

@@ -99,6 +99,7 @@ from node.worker.runtime.attempts import (
     capture_output,
 )
 from node.worker.runtime.background_loop import BackgroundLoop, StepThreads
+from node.worker.runtime.batch_values import BatchValues
 from node.worker.runtime.execution_requests import send_execution_request
 from node.worker.runtime.fork_server import can_fork, open_descriptors, serve_forks
 from node.worker.runtime.io_tasks import IoTasks
@@ -258,7 +259,9 @@ class RunnerRuntime:
         has_access = bool(
             message.encrypted or message.secrets or message.tenants or message.links or message.classified
         )
-        for ticket, wall_s, start_by, task in message.tasks:
+        values = BatchValues()
+        for ticket, wall_s, start_by, received in message.tasks:
+            task = values.share(received) if received.path else received
             loaded = self._plans[task.plan_hash]
             if message.is_io and task.segment in loaded.synchronous:
                 synchronous.append(ticket)

@@ -332,7 +332,7 @@ NO_ACCESS: Final = TaskAccess(None, None)
 def may_read_credentials(task: Task) -> bool:
     """Return whether an unencrypted task, or a payload that it refers to, may have a credential."""
     for value in _values_of(task):  # noqa: SIM110 (A generator costs more, and every task gets here.)
-        if may_have_credentials(value) or REFERENCE_MARKER in value:
+        if computed_once(may_have_credentials, value) or REFERENCE_MARKER in value:
             return True
     return False
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from node.features.privacy.protection.task_classifier import TaskClassifier
 from node.language import codec
 from node.language.messages import Task
+from node.language.shared_values import computed_once
 from node.language.steps.base import Services
 from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values import credentials, recent_values, runner_payloads
@@ -22,6 +23,7 @@ from node.values.references import CHUNK_BYTES, manifest_of, object_of
 from node.values.runner_payloads import PayloadExchange
 from node.worker.data_protection.task_access import TaskAccess
 from node.worker.messages import TaskKeys
+from node.worker.runtime.batch_values import BatchValues
 from node.worker.runtime.segment_executor import SegmentExecutor
 from tests.waiting import eventually
 
@@ -241,6 +243,19 @@ def test_the_inputs_of_an_execution_are_searched_for_references_once(monkeypatch
 def test_an_item_does_not_change_what_the_next_one_reads(call):
     body = f"[length(inputs.rows), inputs.rows[0].id, length({call.replace('#', 'inputs.rows')}) > 0]"
     assert list(run_items(Store(), body, 3)) == [[1000, 0, True]] * 3
+
+
+def test_the_items_of_a_batch_decode_equal_inline_values_once():
+    rows, other, decoded = codec.encode(ROWS[:2]), codec.encode(ROWS[2:4]), []
+    given = [("x", rows), ("y", rows), ("x", rows), ("x", other)]
+    values = BatchValues()
+    for n, (id, result) in enumerate(given):
+        task = Task(id, 1, (n,), 1, b"", {0: result}, None, rows, None, None, "", None)
+        shared = values.share(task)
+        assert shared == task
+        for value in (shared.context, shared.inputs[0]):
+            computed_once(decoded.append, value)
+    assert decoded == [rows, rows, rows, rows, other]
 
 
 def test_values_are_released_when_they_exceed_the_limit_or_are_idle(monkeypatch):
