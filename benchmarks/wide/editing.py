@@ -1,25 +1,28 @@
-"""Times the edit-and-test cycle: saving a file under `dev`, running tests, and validating a file.
+"""Times the edit-and-test cycle: saving a file under `dev`, `apply`, and running tests.
 
-The rows for `dev` leave out its wait for the next scan, which is 0.15 to 0.3 s in a project of any size.
+The rows for `dev` leave out its wait for the next scan, which is 0.15 to 0.3 s in a project of any size. Each case
+alternates with its baseline, and the shortest run counts.
 """
 
 from __future__ import annotations
 
 import asyncio
-import resource
-import subprocess
+import itertools
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
-from time import perf_counter
+from time import perf_counter, process_time
 from typing import Final
 
-from benchmarks.harness.node_source import ROOT
 from benchmarks.harness.node_under_test import running_nodes
-from benchmarks.wide.row import Row, shortest_s
+from benchmarks.wide.row import Row
+from benchmarks.wide.startup import CommandRunner
 from cli.project.layout import Project
 from cli.server.dev_project import ProjectWatcher
+from cli.workflows.parsed_files import TIMESTAMP_RESOLUTION_S
 from pytest_thaiyyal import Workflows
 from thaiyyal.client import Client
 
@@ -45,7 +48,7 @@ nodes:
   - id: receipt
     type: set
     data:
-      values: {{message: "Your total is {{{{ input }}}}", edit: {edit}}}
+      values: {{message: "Order {number} costs {{{{ input }}}}", edit: {edit}}}
 edges:
   - {{source: total, target: receipt}}
 """
@@ -58,7 +61,7 @@ def _save_steps(project: Project, edit: int) -> None:
 
 def _save_workflow(project: Project, edit: int, number: int = 0) -> None:
     text = _WORKFLOW.format(
-        step=f"{project.root.name}.total", data='prices: "{{ inputs.prices }}"', edit=edit
+        step=f"{project.root.name}.total", data='prices: "{{ inputs.prices }}"', edit=edit, number=number
     )
     (project.workflows / f"order-{number}.yaml").write_text(text)
 
@@ -75,80 +78,86 @@ def _create_project(parent: Path, size: int) -> Project:
     return project
 
 
-async def _save_times(project: Project) -> tuple[float, float]:
-    """Return the time that `dev` works after a workflow is saved, and after a step file is saved."""
-    lines: list[str] = []
+class _Session:
+    """A project, and a node of its own that `dev` has applied it to."""
 
-    async def save_s(save: Callable[[Project, int], None], edit: int) -> float:
-        lines.clear()
-        save(project, edit)
-        await watcher.poll()  # The first scan only notices the change.
+    def __init__(self, project: Project, client: Client, address: str) -> None:
+        self._project, self._address = project, address
+        self._lines: list[str] = []
+        self._edits = itertools.count(1)
+        self.watcher = ProjectWatcher(project, client, {}, self._lines.append)
+
+    async def save_s(self, save: Callable[[Project, int], None]) -> float:
+        """Return the time that `dev` works after a file is saved."""
+        self._lines.clear()
+        save(self._project, next(self._edits))
+        await self.watcher.poll()  # The first scan only notices the change.
         started = perf_counter()
-        await watcher.poll()
-        assert any(line.startswith("order-0@") for line in lines), lines
+        await self.watcher.poll()
+        assert any(line.startswith("order-0@") for line in self._lines), self._lines
         return perf_counter() - started
 
+    async def apply_s(self, commands: CommandRunner, *, edits: bool) -> float:
+        """Return the time of `apply`, with a changed step file if `edits` is set."""
+        if edits:
+            _save_steps(self._project, next(self._edits))
+        started = perf_counter()
+        await commands.cpu_s("apply", str(self._project.root), "--node", self._address)
+        return perf_counter() - started
+
+    async def test_s(self) -> float:
+        """Return the CPU time that the `workflows` fixture takes for a test that runs one workflow by its ID."""
+        root = self._project.root
+
+        def test_s() -> float:
+            started = process_time()
+            workflows = Workflows(root)
+            workflows.run("order-9")  # Its file is the last of ten, and one of the last of 200.
+            workflows.close()
+            return process_time() - started
+
+        try:
+            return await asyncio.to_thread(lambda: min(test_s() for _ in range(40)))
+        finally:
+            for name in ("steps", f"steps.{root.name}"):  # The other project has a `steps` of its own.
+                sys.modules.pop(name, None)
+
+
+@asynccontextmanager
+async def _session(project: Project) -> AsyncIterator[_Session]:
     async with (
         running_nodes(nodes=1, data_parent=None, steps=(), uses_load=True) as node,
-        Client(f"{node.host}:{node.port}") as client,
+        Client(address := f"{node.host}:{node.port}") as client,
     ):
-        watcher = ProjectWatcher(project, client, {}, lines.append)
-        await watcher.sync()
-        workflow_s = min([await save_s(_save_workflow, edit) for edit in range(1, 9)])
-        return workflow_s, min([await save_s(_save_steps, edit) for edit in range(1, 3)])
+        session = _Session(project, client, address)
+        await session.watcher.sync()
+        yield session
 
 
-def _test_s(project: Project) -> float:
-    """Return the time that the `workflows` fixture takes for a test that runs one workflow by its ID."""
-
-    def test() -> None:
-        workflows = Workflows(project.root)
-        workflows.run("order-9")  # Its file is the last of ten, and one of the last of 200.
-        workflows.close()
-
-    try:
-        return shortest_s(test, repeats=15)
-    finally:
-        for name in ("steps", f"steps.{project.root.name}"):  # The next project has a `steps` of its own.
-            sys.modules.pop(name, None)
-
-
-def _python_cpu_s(*arguments: str) -> float:
-    """Return the least CPU time of several runs of Python."""
-
-    def children_s() -> float:
-        usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-        return usage.ru_utime + usage.ru_stime
-
-    times = []
-    for _ in range(5):
-        before = children_s()
-        subprocess.run([sys.executable, *arguments], cwd=ROOT, stdout=subprocess.DEVNULL, check=True)
-        times.append(children_s() - before)
-    return min(times)
-
-
-def _validate_row(folder: Path) -> Row:
-    """Compare `validate` with importing click. The target is a third of the ratio with the whole engine loaded."""
-    file = folder / "small.json"
-    file.write_text('{"language": 2, "nodes": [{"id": "a", "type": "set", "data": {"values": {"a": 1}}}]}')
-    seconds = _python_cpu_s("-m", "cli.main", "validate", str(file))
-    return Row(
-        "`validate` of one small file",
-        "CLI",
-        seconds,
-        "import click",
-        _python_cpu_s("-c", "import click"),
-        4.7,
-    )
+async def _row(
+    sessions: Sequence[_Session],
+    case: str,
+    interface: str,
+    measure: Callable[[_Session], Awaitable[float]],
+    repeats: int,
+    target: float | None = 1.5,
+) -> Row:
+    times = [[await measure(session) for session in sessions] for _ in range(repeats)]
+    few_s, many_s = map(min, zip(*times, strict=True))
+    return Row(f"{case}, {MANY} workflows", interface, many_s, _BASELINE, few_s, target)
 
 
 async def rows() -> AsyncIterator[Row]:
     with tempfile.TemporaryDirectory(prefix="thaiyyal-editing-") as scratch:
-        yield await asyncio.to_thread(_validate_row, Path(scratch))
-        few, many = (_create_project(Path(scratch), size) for size in (FEW, MANY))
-        few_s, many_s = await _save_times(few), await _save_times(many)
-        for case, seconds, baseline_s in zip(("a workflow", "a step file"), many_s, few_s, strict=True):
-            yield Row(f"Saving {case}, {MANY} workflows", "`dev`", seconds, _BASELINE, baseline_s, 1.5)
-        many_test_s, few_test_s = [await asyncio.to_thread(_test_s, each) for each in (many, few)]
-        yield Row(f"Each further test, {MANY} workflows", "pytest", many_test_s, _BASELINE, few_test_s, 1.5)
+        commands = CommandRunner(Path(scratch))
+        projects = [_create_project(Path(scratch), size) for size in (FEW, MANY)]
+        async with _session(projects[0]) as few, _session(projects[1]) as many:
+            await asyncio.sleep(TIMESTAMP_RESOLUTION_S)  # Most files of a real project are older than that.
+            row = partial(_row, (few, many))
+            yield await row("Saving a workflow", "`dev`", lambda each: each.save_s(_save_workflow), 25)
+            yield await row("Saving a step file", "`dev`", lambda each: each.save_s(_save_steps), 5)
+            for case, edits in (("`apply` without changes", False), ("`apply` of a step file", True)):
+                yield await row(
+                    case, "CLI", partial(_Session.apply_s, commands=commands, edits=edits), 3, None
+                )
+        yield await row("Each further test", "pytest", _Session.test_s, 1)
