@@ -7,6 +7,7 @@
     files.py        reads a project; config.py reads its thaiyyal.toml
     plan.py         compares a project with a cluster, for `plan` and `apply` (cli/workflows/)
     packages.py     plans integrations and steps; steps_package.py and describe_steps.py package the code
+    local_validation.py  validates workflows against the packages that a plan adds
     python_files.py finds the local modules that code imports; dependencies.py reads its libraries
     project_sources.py  selects the files of a project's package; data_files.py adds the data files that code reads
     missing_wheels.py  adds wheels for a new Python or CPU to the stored versions

@@ -102,21 +102,24 @@ def source_files(
         folders[:] = [
             name for name in folders if is_source(name) and not _is_cycle(folder, Path(parent, name))
         ]
-        names[:] = sorted(name for name in names if name.endswith(ending) and is_source(name))
-        for name in [
-            name for name in names if "." not in name
-        ]:  # Other files are reported when they are read.
+        # Other files are reported when they are read.
+        for name in () if ending else filter(is_source, sorted([name for name in names if "." not in name])):
             if os.path.islink(path := Path(parent, name)) and not os.path.exists(path):
                 report(f"{path}: the target of this symlink does not exist")
                 names.remove(name)
         found.append((parent, tuple(names)))
-    return list(_sorted_paths(tuple(found)))
+    return list(_sorted_paths(tuple(found), ending))
 
 
-@lru_cache(maxsize=16)
-def _sorted_paths(listing: tuple[tuple[str, tuple[str, ...]], ...]) -> list[Path]:
-    """Convert folders and their file names to paths, which takes far longer than listing them."""
-    return sorted(Path(parent, name) for parent, names in listing for name in names)
+@lru_cache(maxsize=32)
+def _sorted_paths(listing: tuple[tuple[str, tuple[str, ...]], ...], ending: str) -> list[Path]:
+    """Select the source files of a listing, and convert them to paths, which takes far longer than listing them."""
+    return sorted(
+        Path(parent, name)
+        for parent, names in listing
+        for name in names
+        if name.endswith(ending) and is_source(name)
+    )
 
 
 def document_files(folder: Path, report: Callable[[str], None]) -> list[Path]:

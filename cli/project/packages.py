@@ -16,24 +16,22 @@ from cli.integrations.package_upload import add_integration
 from cli.project import steps_package
 from cli.project.dependencies import Dependencies
 from cli.project.files import ProjectFiles
+from cli.project.local_validation import validate_locally
 from cli.project.missing_wheels import plan_missing_wheels
 from cli.project.python_files import StepsInvalid
 from cli.project.steps_package import CodePackage
 from cli.ui.text import abbreviate_list
 from cli.workflows.definition_files import payload_tree
-from cli.workflows.diff_and_merge import with_packages
 from cli.workflows.folder_files import WorkflowFile
 from cli.workflows.folder_plan import (
     ResourceItem,
-    WorkflowValidator,
 )
-from node.coordinator.payload_validation import CheckReport, check_payload
+from cli.workflows.workflow_tree import WorkflowTree
+from cli.workflows.workflow_validator import Validation, WorkflowValidator
 from node.coordinator.state.resources.packages import KINDS, Kind
 from node.features.integrations.sources import bundled
 from node.language.packages.descriptions import PackageDescription, StepTypeDescription, shared_names
 from node.language.packages.pins import custom_step_types_in, versions_of
-from node.language.versions.difference import Tree
-from node.language.versions.layout import as_json
 from node.schema.feature_levels import LEVEL_0_24
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
@@ -62,7 +60,6 @@ class ProjectPackages(WorkflowValidator):
         self._descriptions: dict[str, PackageDescription] = {}  # a cache for stored packages, by pin
         self._reused: dict[str, str] = {}  # the stored version that has the files' code, by package name
         self._code: dict[str, PackageDescription] = {}  # the packages of the code workflows, by name
-        self._last_check: tuple[Tree, CheckReport | None] | None = None
 
     async def plan(self, owned: Collection[str] = ()) -> None:
         """Plan the packages, and pin the current version of the code in the workflows.
@@ -158,19 +155,10 @@ class ProjectPackages(WorkflowValidator):
         """Return whether the package holds the project's steps."""
         return package.name == self._own_name
 
-    async def with_packages(self, tree: Tree) -> Tree:
-        if (report := await self._check_locally(tree)) is None:
-            return await super().with_packages(tree)
-        versions = versions_of(report.plan.definition.packages) if report.plan is not None else {}
-        versions.pop(_LOADED, None)
-        return with_packages(tree, versions) if versions else tree
-
-    async def findings(self, file: WorkflowFile) -> tuple[list[str], list[str]]:
-        if (report := await self._check_locally(file.tree)) is None:
-            return await super().findings(file)
-        return (
-            [file.describe(each.path, each.message) for each in report.problems],
-            [f"{each.path}: {each.message}" for each in report.warnings],
+    def pins_new_package(self, file: WorkflowFile) -> bool:
+        declared = file.tree.get("packages")
+        return isinstance(declared, dict) and any(
+            declared.get(each.name) == each.version for each in self._planned.values()
         )
 
     def _step_types(self, file: WorkflowFile) -> set[str]:
@@ -369,17 +357,20 @@ class ProjectPackages(WorkflowValidator):
 
     # --- validation
 
-    async def _check_locally(self, tree: Tree) -> CheckReport | None:
-        """Validate a workflow that needs a planned package, which the cluster cannot do yet. Otherwise return None."""
-        # A changed workflow is checked twice in a row: for its package versions, and for its problems.
-        if self._last_check is None or self._last_check[0] is not tree:
-            self._last_check = tree, await self._check_with_planned_packages(tree)
-        return self._last_check[1]
+    async def _validate(self, definition: WorkflowTree) -> Validation:
+        if (packages := await self._packages_with_planned(definition)) is None:
+            return await super()._validate(definition)
+        found = await validate_locally(definition, packages)
+        return found._replace(
+            versions={name: each for name, each in found.versions.items() if name != _LOADED}
+        )
 
-    async def _check_with_planned_packages(self, tree: Tree) -> CheckReport | None:
+    async def _packages_with_planned(self, definition: WorkflowTree) -> list[PackageDescription] | None:
+        """Return the packages for a workflow that needs a planned one, or None if the cluster can validate it."""
+        tree = definition.tree
         declared = tree["packages"] if isinstance(tree.get("packages"), dict) else {}
         own = [each for name, each in self._code.items() if name in declared]
-        used = custom_step_types_in(tree).difference(*(each.runnable for each in own))
+        used = definition.derive(custom_step_types_in).difference(*(each.runnable for each in own))
         is_new = any(each in self._planned.values() for each in own)
         providers = {name: self._provider("steps", name) for name in sorted(used)}
         if not is_new and (
@@ -395,9 +386,7 @@ class ProjectPackages(WorkflowValidator):
             return None
         anything = StepTypeDescription(schema={"additionalProperties": True}, inputs="all")
         packages.append(PackageDescription(name=_LOADED, version="0", steps=dict.fromkeys(loaded, anything)))
-        return await asyncio.to_thread(
-            check_payload, as_json(tree), packages={each.pin: each for each in packages}
-        )
+        return packages
 
     async def _is_loaded(self, step_type: str) -> bool:
         """Return whether the node has a step type from a module, by validating a workflow with only that step."""

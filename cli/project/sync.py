@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import batched, groupby
 from pathlib import Path
+from typing import Final
 
 from cli.common import exits
 from cli.project.files import ProjectFiles, read_project
@@ -15,7 +18,11 @@ from cli.ui.text import one_line
 from cli.workflows.folder_apply import PlanApplier
 from cli.workflows.folder_plan import FolderSyncOptions, PlanItem, ResourceItem, describe_missing_secret
 from cli.workflows.registered_definitions import RegisteredDefinitions
+from node.language.versions.calls import find_sub_workflow_calls
 from thaiyyal.client import ApiError, Client
+
+registrations_max: Final = 32
+"""The most workflows that are registered at the same time."""
 
 
 class ProblemLine(str):
@@ -51,22 +58,45 @@ async def sync_files(
     plan = await plan_project(client, files, options)
     changes: list[str] = []
     problems = files.problems
-    applier = PlanApplier(client, hold=False, reason="", report=changes.append)
+    applier = PlanApplier(client, options, reason="", report=changes.append)
     for item in plan.items:
         if obstacles := _obstacles(item):
             problems += obstacles
             applier.blocked.add(item.title)
-    for item in plan.actions():
+
+    async def apply(item: PlanItem) -> list[str]:
         try:
             if item.title not in applier.blocked:
                 await applier.apply_item(item)
         except (ApiError, exits.Stop) as error:
-            problems.append(error.detail if isinstance(error, ApiError) else f"{item.title}: {error.message}")
             applier.blocked.add(item.title)
-    await applier.record_owner(plan, options)
+            return [error.detail if isinstance(error, ApiError) else f"{item.title}: {error.message}"]
+        return []
+
+    for batch in _concurrent_batches(plan.actions()):
+        first = len(changes)
+        for result in await asyncio.gather(*map(apply, batch), return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+            problems += result
+        if len(batch) > 1:  # The responses can arrive in any order.
+            changes[first:] = sorted(changes[first:], key=lambda line: line.partition("@")[0])
+    await applier.record_owner(plan)
     problems += applier.failures
     problems += [describe_missing_secret(*each) for each in plan.missing_secrets.items()]
     return [*changes, *(ProblemLine(one_line(each)) for each in problems)]
+
+
+def _concurrent_batches(items: Iterable[PlanItem]) -> Iterator[tuple[PlanItem, ...]]:
+    """Group consecutive registrations that cannot depend on each other, so that they share the node's disk writes."""
+
+    def is_independent(item: PlanItem) -> bool:
+        if isinstance(item, ResourceItem) or item.file is None:
+            return False
+        return not item.file.definition.derive(find_sub_workflow_calls)
+
+    for are_independent, group in groupby(items, is_independent):
+        yield from batched(group, registrations_max if are_independent else 1, strict=False)
 
 
 def _read(project: Project) -> ProjectFiles:

@@ -6,6 +6,7 @@ folder_sync.py        `plan`, `apply` and `workflows export`
 folder_plan.py        compares a folder, read by folder_files.py, with the cluster
 parsed_files.py       caches parsed files, and registered_definitions.py the cluster's definitions
 workflow_tree.py      a definition, with the values that planning derives from it
+workflow_validator.py validates the definitions of a plan, and finds their package versions
 folder_apply.py       sends a plan to the cluster
 diff_and_merge.py     `workflows diff` and `merge`, which also work as Git drivers
 definition_files.py   normalizes and rewrites workflow files

@@ -30,11 +30,13 @@ class PlanApplier:
     the errors that did not stop the other items.
     """
 
-    def __init__(self, client: Client, *, hold: bool, reason: str, report: Callable[[str], None]) -> None:
+    def __init__(
+        self, client: Client, options: FolderSyncOptions, *, reason: str, report: Callable[[str], None]
+    ) -> None:
         self.blocked: set[str] = set()
         self.failures: list[str] = []
         self._client = client
-        self._hold = hold
+        self._options = options
         self._reason = reason
         self._report = report
         self._results: dict[str, dict[str, Any]] = {}
@@ -92,11 +94,11 @@ class PlanApplier:
             refusal.detail = one_line(f"{item.file.path if item.file else item.id}: {refusal.detail}")
             raise
 
-    async def record_owner(self, plan: SyncPlan, options: FolderSyncOptions) -> None:
+    async def record_owner(self, plan: SyncPlan) -> None:
         """Record the project as the owner of the items that exist now. This can need an approval too."""
         items = [item for item in plan.unrecorded if item.title not in self.blocked]
         try:
-            await record_owner(self._client, options, items)
+            await record_owner(self._client, self._options, items)
         except ApprovalRequired as pending:
             self.blocked.add("project owner")
             print_pending_approval(pending)
@@ -109,7 +111,7 @@ class PlanApplier:
             )
         if item.file is None:
             return bool(self.blocked)
-        callees = {call.workflow_id for call in find_sub_workflow_calls(item.file.tree)}
+        callees = {call.workflow_id for call in item.file.definition.derive(find_sub_workflow_calls)}
         return item.action != "adopt" and not self.blocked.isdisjoint(item.needs | callees)
 
     async def _send(self, item: ResourceItem) -> None:
@@ -131,12 +133,14 @@ class PlanApplier:
             if_version=seen.version if seen else 0,
             if_hash=seen.hash if seen else None,
             signatures=list(file.signatures.values()),
-            stage=self._hold,
+            stage=self._options.hold,
             reason=self._reason,
             from_file=True,
             check_callers=False,  # The plan has checked them as they will be after all of its changes.
         )
         is_live = version.live_version == version.version
+        if self._options.registered and is_live and version.version > ((seen and seen.newest_version) or 0):
+            self._options.registered.add(version, file.definition)
         result, state = (
             ("live", "live")
             if is_live

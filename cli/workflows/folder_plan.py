@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from cli.ui.text import abbreviate_list
 from cli.workflows.definition_files import code_of, payload_tree
-from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
+from cli.workflows.diff_and_merge import broken_callers, input_compatibility
 from cli.workflows.folder_files import (
     WorkflowFile,
     WorkflowFolder,
@@ -24,6 +24,7 @@ from cli.workflows.folder_files import (
 from cli.workflows.folder_keys import FolderKeys
 from cli.workflows.registered_definitions import RegisteredDefinitions
 from cli.workflows.workflow_tree import WorkflowTree
+from cli.workflows.workflow_validator import WorkflowValidator
 from node.language.versions.calls import (
     describe_breakage,
     find_sub_workflow_calls,
@@ -87,7 +88,7 @@ class FolderSyncItem:
     action: SyncAction = "none"
     detail: str = ""
     changes: list[DefinitionChange] = field(default_factory=list)
-    compatibility: dict[str, Any] = field(default_factory=lambda: input_compatibility({}, {}))
+    compatibility: dict[str, Any] = field(default_factory=input_compatibility({}, {}).copy)
     obstacles: list[str] = field(default_factory=list)
     needs_force: list[str] = field(default_factory=list)
     needs: set[str] = field(default_factory=set)  # the titles of the resources that it uses
@@ -188,30 +189,6 @@ class SyncPlan:
         return found + [item for item in self.workflows if item.action == "adopt"]
 
 
-class WorkflowValidator:
-    """Checks definitions against the cluster as it is now."""
-
-    def __init__(self, client: Client) -> None:
-        self.client = client
-
-    async def with_packages(self, tree: Tree) -> Tree:
-        """Return the definition with the package versions that registering it would pin."""
-        return await with_resolved_packages(self.client, tree)
-
-    async def findings(self, file: WorkflowFile) -> tuple[list[str], list[str]]:
-        """Return the formatted problems of a file, and its warnings as `PATH: message`."""
-        try:
-            response = await self.client.validate(file.definition.json)
-        except ApiError as refusal:
-            if refusal.status not in (400, 413, 422):
-                raise
-            return [f"{file.path}: {refusal.detail}"], []
-        return (
-            [file.describe(each["path"], each["message"]) for each in response["problems"]],
-            [f"{each['path']}: {each['message']}" for each in response["warnings"]],
-        )
-
-
 def describe_missing_secret(name: str, file: str) -> str:
     return f"{file}: the secret {name} is not set; set it with: thaiyyal-node secrets set {name}"
 
@@ -284,7 +261,9 @@ def _in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
     """Return the items to register, with callees before their callers."""
     sent = {item.id: item for item in items if item.action == "register"}
     called = {
-        id: sorted({call.workflow_id for call in find_sub_workflow_calls(item.file.tree)} & sent.keys())
+        id: sorted(
+            {call.workflow_id for call in item.file.definition.derive(find_sub_workflow_calls)} & sent.keys()
+        )
         for id, item in sent.items()
         if item.file
     }
@@ -338,7 +317,8 @@ async def _compare(
     assert current is not None
     item.tree = registered.tree
     if registered.json != file.definition.json:
-        file = file.with_tree(await validator.with_packages(file.tree))
+        file = await validator.with_packages(file)
+    if registered.json != file.definition.json:
         item.changes = diff_definitions(item.tree, file.tree)
         item.detail = summarize_changes(item.changes)
     releasing = await _version_in_release(client, current)
@@ -349,7 +329,10 @@ async def _compare(
             item.action = "adopt"
         return
     item.state, item.action = "changed", "register"
-    known = await _matching_version(client, current, file.tree) if item.changes else current
+    known: Workflow | None = current
+    if item.changes:
+        is_new = validator.pins_new_package(file)
+        known = None if is_new else await _matching_version(client, current, file.tree)
     if known is not None and known.rolled_back:
         item.state, item.action = "turned_back", "none"
         item.detail = (
@@ -437,7 +420,7 @@ async def _find_broken_callers(
     calls = [
         (item.id, file, call)
         for item, file in sent
-        for call in find_sub_workflow_calls(file.tree)
+        for call in file.definition.derive(find_sub_workflow_calls)
         if call.pin is None
     ]
     for item, file in sent:

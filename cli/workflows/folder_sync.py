@@ -358,16 +358,14 @@ def apply_plan(
 
     async def plan_and_apply(client: Client) -> bool:
         plan = await planner(client)
-        applier = PlanApplier(
-            client, hold=options.hold, reason=reason, report=_ignore if as_json else click.echo
-        )
+        applier = PlanApplier(client, options, reason=reason, report=_ignore if as_json else click.echo)
         if not as_json:
             _print_plan(plan, is_brief=True)
         try:
             exit_on_problems(list(_blockers(plan, force=force)))
             await applier.apply(plan.actions())
             if not applier.blocked:
-                await applier.record_owner(plan, options)
+                await applier.record_owner(plan)
         finally:
             if as_json:
                 output.add(_plan_object(plan, applier.result_of, is_project=is_project))

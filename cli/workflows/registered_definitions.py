@@ -8,6 +8,7 @@ from dataclasses import replace
 from cli.workflows.definition_files import payload_tree
 from cli.workflows.workflow_tree import WorkflowTree
 from thaiyyal.client import Client, Workflow
+from thaiyyal.files import from_json
 
 
 class RegisteredDefinitions:
@@ -23,6 +24,11 @@ class RegisteredDefinitions:
         whole = await client.get_workflow(listed.id)
         known = self._known[listed.id] = whole, WorkflowTree(payload_tree(whole.payload))
         return known
+
+    def add(self, version: Workflow, sent: WorkflowTree) -> None:
+        """Remember the definition of a version that was just created, so that it need not be downloaded."""
+        stored = sent.with_packages(dict(version.packages)) if version.packages else sent
+        self._known[version.id] = replace(version, payload=from_json(stored.json)), stored
 
     def retain(self, ids: Container[str]) -> None:
         """Forget all other workflows."""

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from node.language.versions.fingerprint import normalize_number_text
 
 _DECODER: Final = json.JSONDecoder(parse_int=str, parse_float=str)
+_ENCODER: Final = json.JSONEncoder(ensure_ascii=False)
 _SEPARATORS: Final = re.compile(r"[ \t\r\n,:]*")
 _INDENT: Final = re.compile(r"\n([ \t]*)\S")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
@@ -44,7 +45,8 @@ def as_json(value: Any, indent: str | None = None, margin: str = "") -> str:
     if isinstance(value, SourceNumber):
         return value.text
     if not value or not isinstance(value, dict | list):
-        return _SURROGATE.sub(lambda half: f"\\u{ord(half[0]):x}", json.dumps(value, ensure_ascii=False))
+        text = _ENCODER.encode(value)
+        return text if text.isascii() else _SURROGATE.sub(lambda half: f"\\u{ord(half[0]):x}", text)
     inner = margin + (indent or "")
     if isinstance(value, dict):
         ends, items = "{}", [f"{as_json(key)}: {as_json(item, indent, inner)}" for key, item in value.items()]

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -359,11 +360,33 @@ async def test_dev_downloads_only_the_definitions_that_have_changed(
         )
         write({"workflows/first.json": edited})
         assert await sync_project(client, project, registered) == ["order@2 is live"]
-        assert set(downloads) <= {"order"}
+        assert downloads == []
 
         await client.register_workflow(edited | {"workflow_id": "w3"}, workflow_id="w3")
         [problem] = await sync_project(client, project, registered)
-        assert set(downloads) == {"order", "w3"}
+        assert set(downloads) == {"w3"}
         assert await sync_project(client, project) == [problem]
         await client.delete_workflow("w3")
         assert await sync_project(client, project, registered) == ["w3@3 is live"]
+
+
+async def test_dev_registers_a_caller_only_after_its_callee_has_been_registered(
+    tenant: Tenant, project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = {"id": "a", "type": "sub_workflow", "data": {"workflow_id": "order"}}
+    write({"workflows/caller.json": {"language": 2, "nodes": [call]}})
+    write({"workflows/other.json": ORDER | {"workflow_id": "other"}})
+    register, events = Client.register_workflow, []
+
+    async def recorded(self: Client, workflow: str, **options: Any) -> object:
+        events.append(f"send {options['workflow_id']}")
+        version = await register(self, workflow, **options)
+        events.append("response")
+        return version
+
+    monkeypatch.setattr(Client, "register_workflow", recorded)
+    async with tenant.async_client() as client:
+        assert await sync_project(client, project) == [
+            f"{id}@1 is live" for id in ("order", "other", "caller")
+        ]
+    assert events == ["send order", "send other", "response", "response", "send caller", "response"]

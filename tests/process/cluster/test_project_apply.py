@@ -5,20 +5,22 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from cli.project import steps_package
+from cli.project import local_validation, steps_package
 from cli.project.layout import Project
 from cli.project.sync import ProblemLine, sync_project
+from cli.workflows.registered_definitions import RegisteredDefinitions
 from tests.features.integrations.connections.rig import echoing, key_file
 from tests.features.project.test_apply import write
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.waiting import eventually
-from thaiyyal.client import ApiError, ExecutionFailed
+from thaiyyal.client import ApiError, Client, ExecutionFailed
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -250,3 +252,54 @@ def test_a_connection_follows_its_secret_and_the_rules_for_it(node: EmbeddedNode
             "api", {"base_url": "https://other.example.com", "token": "{{ secrets.TOKEN }}"}
         )
     assert refused.value.status == 403
+
+
+def count_requests(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """Count the requests for single workflows, and the validations on this machine."""
+    counts: Counter[str] = Counter()
+
+    def counted(name: str, function: Callable[..., object]) -> Callable[..., object]:
+        return lambda *arguments, **options: counts.update([name]) or function(*arguments, **options)
+
+    for name in ("get_workflow", "list_workflow_versions", "register_workflow", "validate"):
+        monkeypatch.setattr(Client, name, counted(name, getattr(Client, name)))
+    monkeypatch.setattr(local_validation, "check_payload", counted("local", local_validation.check_payload))
+    return counts
+
+
+async def test_saving_a_step_costs_one_request_for_each_workflow_and_a_new_signature_is_validated(
+    node: EmbeddedNode, project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ids = ["tax", *(f"tax-{net}" for net in range(100, 140))]
+    write({f"workflows/{id}.json": flow("shop.tax", net=int(id[4:])) for id in ids[1:]})
+    registered = RegisteredDefinitions()
+    async with node.async_client() as client:
+        await sync_project(client, project, registered)
+        counts = count_requests(monkeypatch)
+        write({"steps/_rates.py": "RATE = 2"})
+        assert (await sync_project(client, project, registered))[1:] == [f"{id}@2 is live" for id in ids]
+        assert counts == {"register_workflow": len(ids)}
+        assert (await client.run(workflow_id="tax-139")).final_output == 278
+        assert await sync_project(client, project, registered) == await sync_project(client, project) == []
+
+        write({"steps/tax.py": STEP.replace("net", "gross")})
+        lines = await sync_project(client, project, registered)
+        assert {line.partition(".json")[0] for line in lines[1:]} == {f"workflows/{id}" for id in ids}
+        assert counts["register_workflow"] == len(ids)
+
+
+async def test_workflows_that_use_the_same_integration_share_one_request_for_its_version(
+    node: EmbeddedNode, project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(
+        {f"workflows/q{n}.json": flow("sqlite.query", connection="db", sql=f"select {n}") for n in range(5)}
+    )
+    registered = RegisteredDefinitions()
+    async with node.async_client() as client:
+        await sync_project(client, project, registered)
+        counts = count_requests(monkeypatch)
+        assert await sync_project(client, project, registered) == []
+        assert counts == {"validate": 1}
+        write({"workflows/q3.json": flow("sqlite.query", connection="db")})
+        [problem] = await sync_project(client, project, registered)
+        assert problem.startswith("workflows/q3.json:")

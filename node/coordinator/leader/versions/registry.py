@@ -100,8 +100,12 @@ class WorkflowRegistry:
             self._authorizer.check_workflow(workflow_id)
         options = options or RegistrationOptions()
         compiled = await self._definition_cache.compiled(payload)
+        row, canonical = key_of(own_tenant(), workflow_id), compiled.payload
+        meaning = await self._definition_cache.offload(
+            len(canonical), lambda: definition_fingerprint(canonical)
+        )
         if compiled.control.packages:
-            compiled = await self._with_stored_segments(key_of(own_tenant(), workflow_id), compiled)
+            compiled = await self._with_stored_segments(row, compiled, meaning)
         if options.refuses_mistakes:
             check_no_mistakes(self._replica.state, own_tenant(), compiled)
             may_read = self._authorizer.may_read_workflow
@@ -121,8 +125,7 @@ class WorkflowRegistry:
             self._authorizer.check_sub_workflows(caller, workflow_id, compiled)
             check_analytics_access(self._authorizer, caller, compiled)
         self._dependents.check_id_is_free(own_tenant(), workflow_id)
-        row = key_of(own_tenant(), workflow_id)
-        details = await self._registration_details(row, compiled, options, key)
+        details = await self._registration_details(row, meaning, options, key)
         command = c.RegisterWorkflow(
             row, compiled.plan, name, description, if_version, if_hash, signers, details
         )
@@ -156,12 +159,11 @@ class WorkflowRegistry:
         warnings += [f"{each.path}: {each.message}" for each in compiled.warnings]
         return replace(view, compatibility=found, warnings=tuple(warnings))
 
-    async def _with_stored_segments(self, row: str, compiled: CompiledDefinition) -> CompiledDefinition:
+    async def _with_stored_segments(
+        self, row: str, compiled: CompiledDefinition, meaning: bytes
+    ) -> CompiledDefinition:
         """Return the definition merged like an equivalent version, because a version's segments never change."""
         state = self._replica.state
-        meaning = await self._definition_cache.offload(
-            len(compiled.payload), lambda: definition_fingerprint(compiled.payload)
-        )
         workflow = state.workflows.get(row)
         for version in workflow.versions if workflow is not None else ():
             merges = merges_steps(state.definitions[version.plan].payload)
@@ -170,17 +172,14 @@ class WorkflowRegistry:
         return compiled
 
     async def _registration_details(
-        self, row: str, compiled: CompiledDefinition, options: RegistrationOptions, key: str
+        self, row: str, meaning: bytes, options: RegistrationOptions, key: str
     ) -> RegistrationDetails:
         state, workflow = self._replica.state, self._replica.state.workflows.get(row)
         versions = workflow.versions if workflow is not None else []
         older = {each.plan: state.definitions[each.plan].payload for each in versions if not each.meaning}
-        meaning, meanings = await self._definition_cache.offload(
-            len(compiled.payload) + sum(map(len, older.values())),
-            lambda: (
-                definition_fingerprint(compiled.payload),
-                {plan: definition_fingerprint(payload) for plan, payload in older.items()},
-            ),
+        meanings = await self._definition_cache.offload(
+            sum(map(len, older.values())),
+            lambda: {plan: definition_fingerprint(payload) for plan, payload in older.items()},
         )
         return RegistrationDetails(
             meaning,
