@@ -2,6 +2,9 @@
 
 It reads requests from its standard input, a socket, until that closes. It imports nothing from this project. If it runs
 out of memory, it exits without a response.
+
+Each script gets a new isolate, so that it cannot see the globals, timers or garbage of earlier scripts. A new realm in
+a reused isolate would cost less, but mini-racer has no API for one.
 """
 
 from __future__ import annotations
