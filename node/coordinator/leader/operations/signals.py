@@ -50,6 +50,7 @@ from node.coordinator.run.approvals.decisions import (
     has_ended_round,
     may_still_wait,
     names_shown_max,
+    waiting_at,
     waiting_attempt_key,
     waiting_for,
     with_decider,
@@ -232,16 +233,16 @@ class SignalHandler:
             if APPROVAL in program.plan.step_types:
                 raise Conflict(f"the approvers of execution {x.id} cannot be read from its definition")
             return _ValidatedSignal(payload, None, None)
-        now = list(waiting_for(x, name))
         if is_callback(program, name):
             if not is_callback_open(x, program, name):
                 text = f"{name} of execution {x.id} has already been answered or cancelled"
                 raise RequestInvalid(text, code="not_waiting", status=409)
-            return _ValidatedSignal(payload, waiting_attempt_key(*now[0]) if now else None, None)
+            first = next(waiting_for(x, name), None)
+            return _ValidatedSignal(payload, first and waiting_attempt_key(*first), None)
         known = {each.segment: each for each in awaited}
         if at is not None:
             meant = {each.segment for each in awaited if each.step == at[0]}
-            now = [(scope, one) for scope, one in now if one.segment in meant and scope.path == at[1]]
+            now = [found for each in sorted(meant) if (found := waiting_at(x, program, name, each, at[1]))]
             if not now:
                 step = at[0] + "".join(f"[{index}]" for index in at[1])
                 is_decided = any(
@@ -251,9 +252,10 @@ class SignalHandler:
                 why = "was already decided" if is_decided else f"is not currently waiting for signal {name}"
                 text = f"step {step} of execution {x.id} {why}"
                 raise RequestInvalid(text, code="not_waiting", status=409)
-        elif now:
+        elif now := list(waiting_for(x, name)):
             now = _unambiguous(x, program, name, now)
-        named = {each.segment: each for each in awaited if each.may_wait_for(name)}
+        # A signal for one step is never buffered, so later receivers do not matter.
+        named = {each.segment: each for each in awaited if at is None and each.may_wait_for(name)}
         later = [each for each in named.values() if may_still_wait(x, program, each.segment)]
         if not now and not later:
             raise _no_receiver_error(x, program, awaited, name, is_known=bool(named))

@@ -23,7 +23,7 @@ from node.coordinator.state.executions.execution import (
     Stage,
 )
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import decided_status, scopes_of
+from node.coordinator.state.executions.scopes import decided_status, scope_at, scopes_of
 from node.language import codec
 from node.language.messages import ApproverRequirements
 from node.language.v2.shapes import has_template
@@ -212,6 +212,16 @@ def waiting_for(x: Execution, name: str) -> Iterator[tuple[Scope, Attempt]]:
         for attempt in scope.attempts.values():
             if attempt.stage == Stage.SIGNAL and attempt.name == name:
                 yield scope, attempt
+
+
+def waiting_at(
+    x: Execution, program: Program, name: str, segment: int, path: tuple[int, ...]
+) -> tuple[Scope, Attempt] | None:
+    """Return the attempt of this segment and loop path, if it now waits for this signal."""
+    scope = scope_at(x, program, segment, path)
+    if scope is None or (attempt := scope.attempts.get(segment)) is None:
+        return None
+    return (scope, attempt) if attempt.stage == Stage.SIGNAL and attempt.name == name else None
 
 
 def waiting_attempt_key(scope: Scope, attempt: Attempt) -> WaitingAttemptKey:

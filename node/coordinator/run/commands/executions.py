@@ -13,7 +13,7 @@ from node.coordinator.run.approvals.approval_quorum import (
     why_not_buffered,
 )
 from node.coordinator.run.approvals.approval_requests import remind
-from node.coordinator.run.approvals.decisions import may_still_wait, waiting_attempt_key, waiting_for
+from node.coordinator.run.approvals.decisions import may_still_wait, waiting_at, waiting_for
 from node.coordinator.run.calls.events import message_refusal
 from node.coordinator.run.calls.mailbox import DEADLOCK, would_deadlock
 from node.coordinator.run.extension_points import TimerOwner
@@ -322,16 +322,20 @@ class Signal(Command, frozen=True, tag=8):
             return refused
         x = t.state.executions[self.id]
         if self.key not in (x.signal_ids or ()):
-            program, to = t.state.definitions[x.plan].program, self._target(x)
+            program = t.state.definitions[x.plan].program
+            to = self._target(x, program)
             t.touch(x, self)
             accept_signal(
                 t, x, program, self.name, self.payload, key=self.key, digest=self.digest, by=self.by, to=to
             )
         return x
 
-    def _target(self, x: Execution) -> tuple[Scope, Attempt] | None:
-        places = () if self.to is None else waiting_for(x, self.name)
-        return next((each for each in places if waiting_attempt_key(*each) == self.to), None)
+    def _target(self, x: Execution, program: Program) -> tuple[Scope, Attempt] | None:
+        if self.to is None:
+            return None
+        segment, path, number = self.to
+        found = waiting_at(x, program, self.name, segment, path)
+        return found if found is not None and found[1].number == number else None
 
     def refusal(self, t: Transition) -> CommandRefused | None:
         """Return why the execution does not accept the signal, or None if it does or has already done so."""
@@ -370,7 +374,7 @@ class Signal(Command, frozen=True, tag=8):
                 "and handlers run one at a time; send a signal instead, or declare one of them with concurrent=True"
             )
             return CommandRefused(DEADLOCK, text)
-        to = self._target(x)
+        to = self._target(x, program)
         if to is None and not _is_awaited(x, program, self):
             return CommandRefused(
                 "conflict", f"the step that waited for signal {self.name} has already continued"

@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
+from node.coordinator.run.approvals import decisions
 from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.scopes import scopes_of
 from node.features.approvals.change_requests import involved_approvals
@@ -139,6 +140,17 @@ async def test_deciding_the_approvals_of_a_page_does_not_shift_the_next_page(it:
     )
     pages = [([each["path"] for each in page["approvals"]], page["truncated"]) for page in (first, second)]
     assert (pages, second["cursor"]) == ([([[0], [1]], True), ([[2], [3]], False)], None)
+
+
+async def test_deciding_one_item_of_a_loop_visits_the_others_only_for_the_response(
+    it: ApprovalsNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop, scans = await waiting_loop(it, 5), []
+    monkeypatch.setattr(decisions, "scopes_of", lambda x: scans.append(x.id) or scopes_of(x))
+    async with it.client("ann", "operators") as ann:
+        await ann.signal(loop, "approval:boss", {"approved": True}, step="boss", path=[3])
+        assert scans == [loop]
+        assert [each.path for each in (await ann.approvals.list())[1]] == [(0,), (1,), (2,), (4,)]
 
 
 async def test_one_cursor_continues_the_change_requests_and_the_approvals(it: ApprovalsNode) -> None:
