@@ -14,18 +14,19 @@ from typing import Any, Final
 
 from benchmarks.wide.measured_node import MeasuredNode, cpu_s, measured_node
 from benchmarks.wide.row import Row
-from benchmarks.wide.shapes import ADD, chain, sums
+from benchmarks.wide.shapes import ADD, Step, chain, items, loop, sums
 from thaiyyal import Client
 
 COUNT: Final = 2_000
 
 type _Create = Callable[[Client, int], Awaitable[object]]
 
+_APPROVAL: Final[Step] = ("approval", {"title": "Refund?"})
 _FAILING: Final = chain(("expression", {"expression": "1 / inputs.zero"}))
 _FAILING["nodes"][0]["policy"] = {"on_exhausted": "dead_letter"}
 _WORKFLOWS: Final = {
     "plain": sums(2),
-    "refund": chain(("approval", {"title": "Refund?"})),
+    "refund": chain(_APPROVAL),
     "failing": _FAILING,
 }
 
@@ -103,12 +104,35 @@ async def _create_s(node: MeasuredNode, create: _Create, numbers: range) -> floa
     return await cpu_s(work, 1)
 
 
+async def _decisions_s(node: MeasuredNode, count: int) -> float:
+    """Return the time of deciding approvals that all wait in one loop."""
+    workflow = loop(_APPROVAL, items="{{ inputs.items }}", max_concurrency=count)
+    id = (await node.client.start(workflow, inputs=items(count))).id
+    while len((await node.client.approvals.list())[1]) < count:
+        await asyncio.sleep(0.2)
+    return await _create_s(
+        node,
+        lambda client, n: client.signal(id, "approval:s1", {"approved": True}, step="s1", path=[n]),
+        range(count),
+    )
+
+
 async def rows() -> AsyncIterator[Row]:
     async with measured_node() as node:
         for id, workflow in _WORKFLOWS.items():
             await node.client.register_workflow(workflow, workflow_id=id)
         await node.run("plain")
         write_s = await _create_s(node, lambda client, n: client.kv.put("key", n), range(COUNT))
+        tenth_s, seconds = [await _decisions_s(node, count) for count in (COUNT // 10, COUNT)]
+        yield Row(
+            "Deciding 2,000 approvals of one loop",
+            "Client",
+            seconds,
+            "Key-value writes",
+            write_s,
+            None,
+            tenth_s,
+        )
         for kind, (create, path, others) in _KINDS.items():
             reads, times, created_s = [("List", "HTTP", path), *others], [], []
             for numbers in (range(COUNT // 10), range(COUNT // 10, COUNT)):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import csv
+import io
 import json
 import random
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from time import process_time
@@ -17,7 +19,7 @@ from tests.unit.language.v2.step_runs import NOW, plan_step
 ROWS: Final = 100_000
 
 type _Table = list[dict[str, Any]]
-type _Work = Callable[[_Table], object]
+type _Work = Callable[[Any], object]
 
 
 def _table() -> _Table:
@@ -65,6 +67,14 @@ def _total(rows: _Table) -> float:
 
 def _unique(rows: _Table) -> _Table:
     return list({row["name"]: row for row in rows}.values())
+
+
+def _csv_text(rows: _Table) -> str:
+    text = io.StringIO()
+    writer = csv.DictWriter(text, list(rows[0]))
+    writer.writeheader()
+    writer.writerows(rows)
+    return text.getvalue()
 
 
 _CITIES: Final = [f"city {number}" for number in range(20)]
@@ -118,7 +128,15 @@ _CASES: Final[list[tuple[str, str | tuple[str, dict[str, Any]], _Work, float | N
     ),
     ("`format` as JSON", ("format", {"output_type": "JSON"}), json.dumps, None),
     ("`format` as JSON Lines", ("format", {"output_type": "JSONL"}), json.dumps, None),
+    ("`format` as CSV", ("format", {"output_type": "CSV"}), _csv_text, None),
+    ("List in a template", ("set", {"values": {"text": "Rows: {{ input }}"}}), json.dumps, None),
 ]
+
+# Each format has functions that write and parse it in Python.
+_FORMATS: Final[dict[str, tuple[Callable[[_Table], str], _Work]]] = {
+    "JSON": (json.dumps, json.loads),
+    "CSV": (_csv_text, lambda text: list(csv.DictReader(io.StringIO(text)))),
+}
 
 
 def _step(kind: str, data: dict[str, Any]) -> _Work:
@@ -139,21 +157,31 @@ def _shortest_cpu_s(*works: Callable[[], object]) -> list[float]:
     return [min(own) for own in times]
 
 
+def _times(ours: _Work, plain: _Work, whole: object, parts: Sequence[object]) -> tuple[float, float, float]:
+    """Return our time, the time of plain Python, and our time for a tenth."""
+    # All ten parts are timed, because a single part would stay in the CPU's cache.
+    seconds, plain_s, parts_s = _shortest_cpu_s(
+        partial(ours, whole), partial(plain, whole), partial(_for_each, ours, parts)
+    )
+    return seconds, plain_s, parts_s / len(parts)
+
+
+def _for_each(work: _Work, parts: Sequence[object]) -> None:
+    for part in parts:
+        work(part)
+
+
 async def rows() -> AsyncIterator[Row]:
     table = _table()
     parts = [table[at : at + ROWS // 10] for at in range(0, ROWS, ROWS // 10)]
     for case, what, plain, target in _CASES:
         ours = _step("expression", {"expression": what}) if isinstance(what, str) else _step(*what)
-        # All ten parts are timed, because a single part would stay in the CPU's cache.
-        seconds, plain_s, parts_s = _shortest_cpu_s(
-            partial(ours, table), partial(plain, table), partial(_for_each, ours, parts)
-        )
+        seconds, plain_s, tenth_s = _times(ours, plain, table, parts)
         interface = "Expression" if isinstance(what, str) else "Step"
-        row = Row(f"{case}, 100,000 rows", interface, seconds, "Python", plain_s, target, parts_s / 10)
+        row = Row(f"{case}, 100,000 rows", interface, seconds, "Python", plain_s, target, tenth_s)
         # The reference of the step types explains why these grow faster.
         yield replace(row, growth_max=25) if "sort" in case or "unique" in case else row
-
-
-def _for_each(work: _Work, parts: list[_Table]) -> None:
-    for part in parts:
-        work(part)
+    for name, (write, parse) in _FORMATS.items():
+        ours = _step("parse", {"input_type": name})
+        seconds, plain_s, tenth_s = _times(ours, parse, write(table), list(map(write, parts)))
+        yield Row(f"`parse` {name}, 100,000 rows", "Step", seconds, "Python", plain_s, None, tenth_s)
