@@ -130,6 +130,7 @@ class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
     allows_local_read = True
     id: str
     with_inputs: bool = False
+    with_writes: bool = True  # Finding them reads the execution's whole history. Older leaders always do.
 
     async def execute(self, leader: Coordinator) -> DeadLetterView:
         dead_letter = _find(leader, self.id)
@@ -141,6 +142,8 @@ class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
             values, item = dead_letter_inputs(state, dead_letter)
             inputs = {program.plan.step_ids[step]: value for step, value in values.items()}
             view = replace(view, inputs=inputs, item=item)
+        if not self.with_writes:
+            return view
         writes = (await report_writes(leader, x, program, dead_letter)).writes
         # The report lacks the writes that release 0.22.0 sent, but the error still shows whether the
         # step's own write is in doubt.
@@ -330,7 +333,7 @@ async def change_one(
 async def execution_of(call_leader: LeaderCaller, id: str) -> str:
     """Return the execution ID of a dead letter."""
     with masked_reads():
-        return (await call_leader(GetDeadLetter(id))).execution_id
+        return (await call_leader(GetDeadLetter(id, with_writes=False))).execution_id
 
 
 async def change_all(

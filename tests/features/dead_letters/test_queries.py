@@ -11,6 +11,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import executions_without_next_step
 from node.errors import Conflict, NotFound, RequestInvalid
+from node.features.dead_letters import queries
 from node.features.dead_letters.queries import (
     ChangeDeadLetter,
     GetDeadLetter,
@@ -69,6 +70,13 @@ async def make_dead_letters(rig, count: int = 1, plan: str = "plan", **fields) -
 
 def plans():
     return {"plan": PLAN, "other": OTHER}
+
+
+async def test_finding_the_execution_of_a_dead_letter_builds_no_write_report(tmp_path, monkeypatch):
+    async with running(tmp_path, plans(), behave=Sink()) as rig:
+        (execution_id,) = await make_dead_letters(rig)
+        monkeypatch.delattr(queries, "report_writes")
+        assert await queries.execution_of(engine_of(rig.engine).call_leader, "dl-1") == execution_id
 
 
 async def test_a_dead_letter_is_listed_with_its_details(tmp_path):
