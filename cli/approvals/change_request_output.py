@@ -15,7 +15,7 @@ import click
 from cli.ui.text import json_text, one_line
 from node.language.classification.changes import describe_classification_changes
 from thaiyyal.api.approvals.decisions import ChangeRequest
-from thaiyyal.client import ApprovalRequired
+lazy from thaiyyal.client import ApprovalRequired
 
 _OPERATION_PHRASES: Final = {
     "grantRole": "requests a role",

@@ -9,10 +9,14 @@ from typing import Any, Final
 
 import click
 
-from cli.approvals.change_request_output import approval_due_text, print_pending_approval, still_open_text
 from cli.ui.output import note
-from thaiyyal.api.approvals.decisions import ChangeRequest
-from thaiyyal.client import ApprovalOptions, ApprovalRequired
+lazy from cli.approvals.change_request_output import (
+    approval_due_text,
+    print_pending_approval,
+    still_open_text,
+)
+lazy from thaiyyal.api.approvals.decisions import ChangeRequest
+lazy from thaiyyal.client import ApprovalOptions, ApprovalRequired
 
 _APPROVAL_SETTINGS_KEY: Final = "cli.common.approval_options.when"
 """The key under which the click context stores the values of these options."""
@@ -56,8 +60,7 @@ def is_mutating_command() -> bool:
 def current_approval_settings() -> ApprovalOptions:
     """Return the current command's `--wait` and `--urgent` settings."""
     context = click.get_current_context(silent=True)
-    found: ApprovalOptions | None = None if context is None else context.meta.get(_APPROVAL_SETTINGS_KEY)
-    return found or ApprovalOptions()
+    return ApprovalOptions(**({} if context is None else context.meta.get(_APPROVAL_SETTINGS_KEY, {})))
 
 
 def _store_wait(context: click.Context, parameter: click.Parameter, wait: bool) -> None:
@@ -73,9 +76,7 @@ def _store_urgent(context: click.Context, parameter: click.Parameter, reason: st
 
 
 def _store(context: click.Context, **changes: Any) -> None:
-    context.meta[_APPROVAL_SETTINGS_KEY] = replace(
-        context.meta.get(_APPROVAL_SETTINGS_KEY, ApprovalOptions()), **changes
-    )
+    context.meta.setdefault(_APPROVAL_SETTINGS_KEY, {}).update(changes)
 
 
 @contextmanager

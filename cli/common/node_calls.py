@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from cli.common.approval_options import reporting_approval_waits
 from cli.common.read_options import open_client
-from thaiyyal.client import ApprovalOptions, Client, RetrySettings
+lazy from thaiyyal.client import ApprovalOptions, Client, RetrySettings
 
 # For secondary or frequently refreshed information, which is not worth a long wait.
 FAIL_FAST: Final = RetrySettings(

@@ -15,7 +15,7 @@ from cli.common.approval_options import is_mutating_command
 from cli.ui.hints import NODE_OPTION_KEY, RESPONDER_KEY
 from cli.ui.output import note
 from cli.ui.wait_notices import explained_waits
-from thaiyyal.client import Client
+lazy from thaiyyal.client import Client
 
 _WHY: Final = "cli.common.read_options.why"
 """The click context key for `--why`. Its value is None if the command has the option but it was omitted."""

@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -52,13 +52,13 @@ from node.language.steps.base import Services, Settings, StepType
 from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json
 from node.worker.data_protection.task_access import failed_by_redaction
-from node.worker.http_steps.client import AiohttpClient
 from node.worker.http_steps.proxies import Proxies
 from node.worker.python_steps.user_steps import StepTypesInvalid, current_attempt, load_step_types
 from thaiyyal import files
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.models import Execution, parse_execution
 from thaiyyal.step_types import StepFailed
+lazy from node.worker.http_steps.client import AiohttpClient
 
 _NO_PACKAGES = "A local run has only the bundled integrations. For other packages, run without --local."
 _NO_SECRET = re.compile(
@@ -141,12 +141,13 @@ def run_locally(
     access = LocalAccess(project, settings)
 
     async def run_with_services(folders: Mapping[str, Path]) -> Execution:
-        client, metered = AiohttpClient(proxies=proxies), _Metered()
+        client = cache(lambda: AiohttpClient(proxies=proxies))  # Most runs need not import aiohttp.
+        metered = _Metered()
         pool_settings = local_settings(modules, language=settings, proxies=proxies)
         services = Services(
             settings=settings,
             now=lambda: datetime.now(UTC),
-            http=client,
+            http=lambda request: client()(request),
             step_types=user_types,
             secrets=_secrets_of(definition, access) or None,
             ask_client=access.http_client,
@@ -157,7 +158,8 @@ def run_locally(
             ) as workers:
                 return await _run(compiled, plan, bound, services, access, metered, workers)
         finally:
-            await client.close()
+            if client.cache_info().currsize:
+                await client().close()
 
     with local_packages.installed({*definition.packages, *called}) as folders:
         return asyncio.run(run_with_services(folders))

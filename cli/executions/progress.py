@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
 import click
-from rich.live import Live
+lazy from rich.live import Live
 
 from cli.common import exits
 from cli.debugging.paused_steps import BREAKPOINT, is_at_breakpoint
@@ -15,12 +15,12 @@ from cli.executions.result_files import print_save_hint
 from cli.ui.event_output import event_line, event_object
 from cli.ui.execution_output import StepCount, print_execution
 from cli.ui.output import note, print_json, print_json_line
-from cli.ui.step_board import StepBoard
 from cli.ui.text import one_line
 from cli.ui.wait_notices import WaitNotices
-from thaiyyal.client import Client, Event, Execution
 from thaiyyal.errors import ClientError
 lazy from cli.ui.consoles import err_console, live_console
+lazy from cli.ui.step_board import StepBoard
+lazy from thaiyyal.client import Client, Event, Execution
 
 _REFUSALS_SHOWN = 5
 

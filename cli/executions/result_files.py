@@ -11,8 +11,8 @@ from typing import Any
 from cli.common import exits
 from cli.ui.output import note
 from cli.ui.text import size_text
-from thaiyyal.client import Execution
 from thaiyyal.files import File
+lazy from thaiyyal.client import Execution
 
 
 def save_files(result: Any, target: str) -> None:

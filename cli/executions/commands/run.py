@@ -30,7 +30,6 @@ import click
 from cli.common import exits
 from cli.common.approval_options import run_options
 from cli.common.files import json_named_after_file, read_workflow_file
-from cli.common.node_calls import call_node
 from cli.common.options import (
     InputPairs,
     apply_declared_types,
@@ -52,8 +51,9 @@ from cli.ui.output import print_json
 from cli.workflows.findings import SourceFile, located_refusals
 from thaiyyal.api.executions.starts import ConflictRule
 from thaiyyal.api.workflows.names import VersionPin
-from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 from thaiyyal.files import File
+lazy from cli.common.node_calls import call_node
+lazy from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 
 if TYPE_CHECKING:
     from thaiyyal.api.editor.test_runs import SampleVerdict

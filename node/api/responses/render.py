@@ -16,7 +16,6 @@ from msgspec import Raw
 from msgspec import json as msgspec_json
 from msgspec.structs import asdict
 
-from node.api.responses.replies import Reply
 from node.coordinator.engine import (
     TERMINAL,
     CleanupView,
@@ -32,6 +31,7 @@ from node.language.messages import REGION_WAIT_METER, StepError, Usage
 from node.language.values import to_int_if_exact, to_json
 from node.schema.json_fields import Ref
 from node.values.json_references import with_json_references
+lazy from node.api.responses.replies import Reply
 
 # Only values up to this size are cached, because larger ones rarely repeat.
 _cached_value_bytes_max: Final = 64

@@ -115,6 +115,16 @@ def test_validating_a_file_loads_neither_the_client_nor_the_engine(tmp_path: Pat
     }
 
 
+def test_a_local_run_without_http_steps_does_not_load_aiohttp(tmp_path: Path) -> None:
+    file = tmp_path / "small.json"
+    file.write_text('{"language": 2, "nodes": [{"id": "a", "type": "set", "data": {"values": {"a": 1}}}]}')
+    program = PROGRAM.replace(' if ".commands." in name', "")
+    command = [sys.executable, "-c", program, "run", "--local", str(file)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert "node.coordinator.inprocess" in (modules := set(done.stderr.split()))
+    assert "aiohttp" not in modules
+
+
 def test_the_version_is_printed_without_loading_the_client_or_rich() -> None:
     command = [sys.executable, "-c", PROGRAM.replace(' if ".commands." in name', ""), "--version"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)

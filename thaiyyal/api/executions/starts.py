@@ -10,12 +10,12 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
-from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.payloads import upload_large_fields
-from thaiyyal._transport.receivers import Receivers
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError
 from thaiyyal.models import Execution, parse_execution
+lazy from thaiyyal._transport.connection import ClusterConnection
+lazy from thaiyyal._transport.payloads import upload_large_fields
+lazy from thaiyyal._transport.receivers import Receivers
 
 # The `limit` in an error if the cluster rejects starts that wait, but still accepts those that do not.
 WAITING_CLIENTS_LIMIT: Final = "clients_waiting_min"
