@@ -168,11 +168,21 @@ def find_references(data: bytes) -> list[PayloadReference]:
     """
     if REFERENCE_MARKER not in data:
         return []
-    found: dict[PayloadReference, None] = {}
-    for at, end in elements(data):
-        if end - at == REFERENCE_BYTES and data.startswith(REFERENCE_MARKER, at):
-            found[_reference_at(data, at)] = None
-    return list(found)
+    return list(dict.fromkeys([_reference_at(data, at) for at in _reference_offsets(data)]))
+
+
+def _reference_offsets(data: bytes) -> Iterator[int]:
+    """Yield the offset of each reference, in order. Raises ReferenceInvalid.
+
+    This runs several times for each task, on all inputs of its execution. A field or item without REFERENCE_MARKER is
+    therefore skipped as a whole.
+    """
+    size, children = _head(data, 0)
+    for start, stop in _spans(data, size, len(data), children) if children else [(0, len(data))]:
+        if data.find(REFERENCE_MARKER, start, stop) >= 0:
+            for at, end in elements(data[start:stop]):
+                if end - at == REFERENCE_BYTES and data.startswith(REFERENCE_MARKER, start + at):
+                    yield start + at
 
 
 def embedded_hashes(data: bytes) -> list[bytes]:
@@ -186,10 +196,9 @@ def replace_references(data: bytes, by: Callable[[PayloadReference], bytes]) -> 
         return data
     parts: list[bytes] = []
     last = 0
-    for at, end in elements(data):
-        if end - at == REFERENCE_BYTES and data.startswith(REFERENCE_MARKER, at):
-            parts += (data[last:at], by(_reference_at(data, at)))
-            last = end
+    for at in _reference_offsets(data):
+        parts += (data[last:at], by(_reference_at(data, at)))
+        last = at + REFERENCE_BYTES
     parts.append(data[last:])
     return b"".join(parts)
 

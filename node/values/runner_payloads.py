@@ -13,7 +13,7 @@ import hashlib
 import os
 import threading
 from abc import ABC, abstractmethod
-from functools import cached_property, lru_cache
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -184,19 +184,9 @@ def task_payload_hashes(task: Task) -> list[bytes]:
     """Return the hashes of the payloads that a task refers to. Malformed values are left to the runner."""
     found: dict[bytes, None] = {}
     for value in values_with_references(task):
-        found |= _hashes_in_inputs(value) if value is task.context else _hashes_in(value)
+        with contextlib.suppress(ReferenceInvalid):
+            found.update(dict.fromkeys(reference.hash for reference in find_references(value)))
     return list(found)
-
-
-def _hashes_in(value: bytes) -> dict[bytes, None]:
-    try:
-        return dict.fromkeys(reference.hash for reference in find_references(value))
-    except ReferenceInvalid:
-        return {}
-
-
-_hashes_in_inputs: Final = lru_cache(maxsize=16)(_hashes_in)
-"""Every task of an execution has the same inputs, and the search visits each of their inline elements."""
 
 
 def values_with_references(task: Task) -> list[bytes]:

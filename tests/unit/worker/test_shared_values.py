@@ -14,12 +14,12 @@ from node.language.messages import Task
 from node.language.shared_values import computed_once
 from node.language.steps.base import Services
 from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
-from node.values import credentials, recent_values, runner_payloads
+from node.values import credentials, recent_values, references
 from node.values.class_keys import ClassKeys, DataErased, class_encryptor_for
 from node.values.classified_format import KeyScope
 from node.values.encryption import DataKey, DecryptionFailed, TenantEncryptor
 from node.values.recent_values import RecentValues
-from node.values.references import CHUNK_BYTES, manifest_of, object_of
+from node.values.references import CHUNK_BYTES, array_of, manifest_of, object_of
 from node.values.runner_payloads import PayloadExchange
 from node.worker.data_protection.task_access import TaskAccess
 from node.worker.messages import TaskKeys
@@ -226,17 +226,16 @@ def test_a_constant_with_the_name_of_an_input_stays_in_the_shared_state(value):
     assert read(rows=[], flag=False)[1] == {"rows": [], "flag": value}
 
 
-def test_the_inputs_of_an_execution_are_searched_for_references_once(monkeypatch):
-    searched, find = [], runner_payloads.find_references
-    monkeypatch.setattr(
-        runner_payloads, "find_references", lambda value: searched.append(value) or find(value)
+def test_the_search_for_references_skips_the_inline_inputs(monkeypatch):
+    store, visited, head = Store(), [], references._head
+    a, b = (store.reference(codec.encode(text)) for text in "ab")
+    context = object_of(
+        [(b"\xa1a", a), (b"\xa1n", codec.encode(ROWS[:20])), (b"\xa1b", array_of([b, b"\x01", a]))]
     )
-    for text in "ab":
-        rows = Store().reference(codec.encode(f"{text} searched once"))
-        context = object_of([(b"\xa4rows", rows)])
-        found = [runner_payloads.task_payload_hashes(item_task(0, n, {}, context)) for n in range(3)]
-        assert found == [[find(rows)[0].hash]] * 3
-    assert len(searched) == 2
+    monkeypatch.setattr(references, "_head", lambda data, at: visited.append(at) or head(data, at))
+    assert [each.encoded() for each in references.find_references(context)] == [a, b]
+    assert len(visited) == 6
+    assert codec.decode(store.resolve(context)) == {"a": "a", "n": ROWS[:20], "b": ["b", 1, "a"]}
 
 
 @pytest.mark.parametrize("call", ["reverse(#)", "sort(#, x => -x.id)", "# + #", "slice(#, 1)"])
