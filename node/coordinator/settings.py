@@ -77,6 +77,8 @@ class Settings:
     quick_commit_s: float = 0.005
     """Commit latency below which only one batch is in flight. This halves the number of batches, each as costly as ten
     starts."""
+    quick_commands_max: int = 256
+    """Maximum commands in a batch while commits are quick. Applying a batch blocks the event loop."""
     far_proposals_max: int = 32
     """Maximum batches in flight when voters are far apart. Half are spread over the round trip, so none waits for an
     earlier commit."""

@@ -88,9 +88,9 @@ async def test_callers_proceed_in_order_whenever_they_arrive_and_whoever_gives_u
 async def test_a_batch_of_the_log_is_no_larger_than_a_slice() -> None:
     shares, loop = Shares(), asyncio.get_running_loop()
 
-    async def first_batch() -> int:
+    async def first_batch(**settings: float) -> int:
         proposer = Proposer(
-            Settings(), SimpleNamespace(now=loop.time), random.Random(1), loop.call_later, len
+            Settings(**settings), SimpleNamespace(now=loop.time), random.Random(1), loop.call_later, len
         )
         proposer.loop_share = shares.busy
         proposer.open(SimpleNamespace(propose_nowait=lambda data: loop.create_future()))
@@ -103,7 +103,8 @@ async def test_a_batch_of_the_log_is_no_larger_than_a_slice() -> None:
     shares.calm.mark_active()
     assert await first_batch() == SLICE_UNITS
     shares.calm.close()
-    assert await first_batch() == 1000
+    assert await first_batch() == Settings().quick_commands_max
+    assert await first_batch(quick_commit_s=0.0) == 1000
 
 
 async def test_a_large_start_is_sliced_and_its_results_count_as_activity(tmp_path) -> None:
