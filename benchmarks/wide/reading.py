@@ -156,12 +156,12 @@ def _history_rows(api: _Api) -> list[Row]:
     def signal(calls: int) -> None:
         sent = json.loads(api.send("POST", f"/v1/executions/{ids[calls]}/signals/next", b"{}"))
         wait_for_call(ids[calls], sent["calls_total"])
+        sleep(_FLUSH_S)
 
     def forget_function() -> None:
         """Make the next signal replay the function, as it does after a minute without events."""
         api.restart_node()
         signal(10)
-        sleep(_FLUSH_S)
 
     found = []
     for case, interface, work, repeats in (

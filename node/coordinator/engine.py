@@ -139,7 +139,7 @@ def usage_object(usage: Usage) -> dict[str, Any]:
     return shown
 
 
-class StepView(Struct, frozen=True, kw_only=True, array_like=True):
+class StepView(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     """State of one step of an execution; `path` is its loop path, () outside loops."""
 
     id: str

@@ -32,6 +32,12 @@ ACTIVE_S: Final = 5.0
 """The time for which a partition counts as active after it has served a client."""
 
 
+async def let_others_run() -> None:
+    """Pause between two slices of a long computation. After a single iteration, a request would still be waiting."""
+    for _ in range(GAP_ITERATIONS):
+        await asyncio.sleep(0)
+
+
 @dataclass(slots=True)
 class _Activity:
     """The partition that was active last, and until when it and any other count as active."""

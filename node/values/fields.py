@@ -86,9 +86,15 @@ def _build_mapper(kind: Any, where: str) -> ValueMapper | None:
 
 
 def _struct_mapper(fields: dict[str, ValueMapper]) -> ValueMapper:
-    return lambda found, by: replace(
-        found, **{name: mapper(getattr(found, name), by) for name, mapper in fields.items()}
-    )
+    def map_struct(found: Any, by: ValueTransform) -> Any:
+        for name, mapper in fields.items():
+            if (
+                value := getattr(found, name)
+            ) is not None:  # Most of the thousands of steps in a view have no value.
+                found = replace(found, **{name: mapper(value, by)})
+        return found
+
+    return map_struct
 
 
 def _runtime_class(kind: Any) -> Any:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Annotated, Any, Final
 
@@ -117,13 +117,19 @@ def error_object(error: StepError) -> Annotated[dict[str, Any], Ref("ExecutionEr
 
 
 def execution_json(
-    view: ExecutionView, json_of: Callable[[bytes], bytes] = value_json, steps_json: bytes = b""
+    view: ExecutionView,
+    json_of: Callable[[bytes], bytes] = value_json,
+    steps_json: Sequence[bytes] = (),
+    inputs_json: bytes = b"",
 ) -> bytes:
     """Render an execution as the API's execution object.
 
-    `json_of` renders its results. `steps_json` is the array of its steps, if the caller has rendered it.
+    `json_of` renders its results. `steps_json` has the pieces of the array of its steps, if the caller has rendered it.
+    Large pieces are copied only once, because each copy of a few megabytes takes milliseconds.
     """
-    results = view.node_results
+    results: list[bytes] = []
+    for key, value in view.node_results.items():
+        results += b",", _encode(key), b":", json_of(value)
     parts = [
         b'{"id":"',
         view.id.encode(),
@@ -134,9 +140,7 @@ def execution_json(
         b',"status":"',
         view.status.encode(),
         b'","node_results":{',
-        b",".join([_encode(key) + b":" + json_of(value) for key, value in results.items()])
-        if results
-        else b"",
+        *results[1:],
         b'},"final_output":',
         b"null" if view.final_output is None else json_of(view.final_output),
         b',"error":',
@@ -162,7 +166,7 @@ def execution_json(
     if view.label:
         parts.append(b',"workflow_label":"%b"' % view.label.encode())
     if view.steps is not None:
-        parts += [b',"steps":', steps_json or steps_array(view.steps)]
+        parts += [b',"steps":', *(steps_json or [steps_array(view.steps)])]
     if view.usage is not None:
         waited_us = int(dict(view.usage.meters).get(REGION_WAIT_METER, 0)) if view.usage.meters else 0
         has_only_region_wait = (
@@ -192,6 +196,8 @@ def execution_json(
         parts += [b',"warnings":', _encode(view.warnings)]
     if view.signal is not None:
         parts += [b',"signal":', _encode({"taken": view.signal.taken, "waits": view.signal.waits})]
+    if inputs_json:
+        parts += [b',"inputs":', inputs_json]
     parts.append(b"}\n")
     return b"".join(parts)
 

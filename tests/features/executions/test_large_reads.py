@@ -10,12 +10,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.api.responses.render import to_json_data
+from node.coordinator.engine import HeartbeatView, StepView
 from node.coordinator.leader.reads import execution_reads
 from node.errors import Unavailable
 from node.features.executions.lifecycle import rendering
 from node.features.executions.payloads import background
 from node.language.values import Bytes, Int64, NilSlice, to_int_if_exact, to_json
 from node.supervision.helper_process import HelperProcess
+from node.values.fields import mapper_of
 from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classified_data import Person, Refused, flow, step
 from tests.waiting import eventually
@@ -125,6 +127,16 @@ def test_steps_that_are_read_in_slices_are_the_same(admin, monkeypatch):
     summary, whole = (admin.node.cli("executions", "show", id, *more) for more in ((), ("--all",)))
     assert (summary.stdout.count("body["), whole.stdout.count("body[")) == (21, 30)
     assert ("--all" in summary.stderr, whole.stderr) == (True, "")
+
+
+def test_the_search_for_values_copies_only_the_steps_that_have_one():
+    plain, beating = (
+        StepView(id="a", type="t", status="running", heartbeat=each)
+        for each in (None, HeartbeatView(1.0, b"a"))
+    )
+    mapped = mapper_of(list[StepView])([plain, beating], lambda value, is_big: value.upper())
+    assert mapped[0] is plain
+    assert mapped[1].heartbeat == HeartbeatView(1.0, b"A")
 
 
 def plain_json_data(data):

@@ -36,6 +36,7 @@ from node.coordinator.leader.reads.views import (
 )
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.loop_share import let_others_run
 from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import StartAccepted
@@ -126,7 +127,7 @@ class ExecutionReader:
         """Return a view with steps, as of one moment. Other tasks run while a long history is read."""
         reader = StepReader(x, plan)
         for end in range(_STEPS_AT_ONCE, len(x.journal), _STEPS_AT_ONCE):
-            await asyncio.sleep(0)
+            await let_others_run()
             reader.read_until(end)
         if reader.is_outdated:
             plan = plan if plan.hash == x.plan else self._plan_of(x)
@@ -135,10 +136,12 @@ class ExecutionReader:
         unread = reader.views(is_running, heartbeats)
         view = view_of(x, plan, is_running, meters=self.meters, usage=reader.usage())
         steps: list[StepView] = []
+        if len(x.journal) > _STEPS_AT_ONCE:
+            await let_others_run()
         for batch in batched(unread, _STEPS_AT_ONCE, strict=False):
             steps += batch
             if len(steps) >= _STEPS_AT_ONCE:
-                await asyncio.sleep(0)
+                await let_others_run()
         return replace(view, steps=steps)
 
     def live(self, execution_id: str) -> Execution | None:
@@ -545,7 +548,7 @@ async def _run_slices[T](slices: Slices[T]) -> T:
             next(slices)
         except StopIteration as ended:
             return cast("T", ended.value)
-        await asyncio.sleep(0)
+        await let_others_run()
 
 
 def _not_found(execution_id: str) -> NotFound:

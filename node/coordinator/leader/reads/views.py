@@ -305,10 +305,10 @@ def _finish_views(
                 "failed" if finding.value is None else "skipped" if finding.is_skip else "completed"
             )
             state.error = state.error if finding.value is None else None
-    order = sorted(found)
+    has_calls = False
     if x.calls is not None and plan.code_step is not None:
         found[plan.code_step, ()].started_at = x.calls.started_at  # The journal has only its last turn.
-        order.sort(key=lambda key: (len(key[1]), key[1][::-1]))
+        has_calls = True
     return (
         StepView(
             id=plan.step_ids[step],
@@ -327,11 +327,19 @@ def _finish_views(
             heartbeat=state.heartbeat,
             late_result=state.late_result,
         )
-        for (step, path), state in ((key, found[key]) for key in order)
+        for (step, path), state in _drain_in_order(found, has_calls=has_calls)
         if not path
         or state.late_result is not None
         or state.status != "pending"  # The outcome of such a step was lost when its loop was summarized.
     )
+
+
+def _drain_in_order(
+    found: _Drafts, *, has_calls: bool
+) -> Iterator[tuple[tuple[int, tuple[int, ...]], _StepDraft]]:
+    """Yield the drafts in the order of `step_views`. Each is removed, so that they are not all released at once."""
+    for key in sorted(found, key=(lambda key: (len(key[1]), *key[1][::-1], key[0])) if has_calls else None):
+        yield key, found.pop(key)
 
 
 def _total_usage(usages: list[Usage]) -> Usage | None:

@@ -223,8 +223,7 @@ async def get_execution(
     found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
     json_of = await value_renderer(call, found.view, inputs=found.inputs or b"")
     inputs_json = b"{}" if found.inputs is None else json_of(found.inputs)
-    execution = await render_execution(found.view, json_of)
-    body = b'%b,"inputs":%b}\n' % (execution.removesuffix(b"}\n"), inputs_json)
+    body = await render_execution(found.view, json_of, inputs_json)
     return Reply(body, headers=stale_read_headers(call.node, stale))
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from itertools import batched
 from typing import Final
@@ -11,6 +10,7 @@ from node.api.call import Call
 from node.api.responses.render import execution_json, execution_reply, steps_array, value_json
 from node.api.responses.replies import Reply
 from node.coordinator.engine import ExecutionView
+from node.coordinator.loop_share import let_others_run
 from node.features.executions.payloads.background import JsonConverter
 
 ON_LOOP_BYTES_MAX: Final = 256 * 1024
@@ -18,14 +18,16 @@ ON_LOOP_BYTES_MAX: Final = 256 * 1024
 _STEPS_AT_ONCE: Final = 500  # per event loop iteration, in about 2 ms
 
 
-async def render_execution(view: ExecutionView, json_of: Callable[[bytes], bytes]) -> bytes:
+async def render_execution(
+    view: ExecutionView, json_of: Callable[[bytes], bytes], inputs_json: bytes = b""
+) -> bytes:
     """Return the same as `execution_json`, and let other tasks run while many steps are rendered."""
-    parts = []
+    parts: list[bytes] = []
     for steps in batched(view.steps or (), _STEPS_AT_ONCE, strict=False):
         if len(view.steps or ()) > _STEPS_AT_ONCE:
-            await asyncio.sleep(0)
-        parts.append(steps_array(steps)[1:-1])
-    return execution_json(view, json_of, b"[%b]" % b",".join(parts))
+            await let_others_run()
+        parts += b",", steps_array(steps)[1:-1]
+    return execution_json(view, json_of, [b"[", *parts[1:], b"]"], inputs_json)
 
 
 async def reply_with_execution(call: Call, view: ExecutionView, *, is_new: bool = False) -> Reply:
