@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from itertools import batched
 from typing import Any, Final
@@ -138,7 +139,7 @@ async def rows() -> AsyncIterator[Row]:
             for numbers in (range(COUNT // 10), range(COUNT // 10, COUNT)):
                 created_s.append(await _create_s(node, create, numbers))
                 times.append([await node.read_s(interface, request) for _, interface, request in reads])
-            yield Row(
+            row = Row(
                 f"Creating 2,000 {kind}",
                 "Client",
                 sum(created_s),
@@ -147,6 +148,8 @@ async def rows() -> AsyncIterator[Row]:
                 None,
                 created_s[0],
             )
+            # The guide to versions explains why registration slows down.
+            yield replace(row, growth_max=25) if kind == "versions" else row
             page = json.loads(await node.get(path))
             for (case, interface, _), tenth_s, seconds in zip(reads, *times, strict=True):
                 data = [page] * (COUNT // 100 if case == "Whole list" else 1)

@@ -74,6 +74,7 @@ class WorkflowRegistry:
         self._definition_cache = definition_cache
         self._definitions = definitions
         self._callers = callers
+        self._pruning: set[str] = set()  # The workflows whose oldest versions are being deleted.
         self._dependents = dependents
         self._signal_cipher = signal_cipher
 
@@ -147,8 +148,16 @@ class WorkflowRegistry:
         workflow = self._replica.state.workflows.get(row) or StoredWorkflow([version], {})
         view = _view(self._replica.state, workflow_id, workflow, version, payload=True)
         # Finding unused versions scans the whole tenant, so they are deleted in batches.
-        if len(workflow.versions) > versions_max + versions_max // 20 and details is not None:
-            await self._drop_oldest(row, workflow, version)
+        if (
+            len(workflow.versions) > versions_max + versions_max // 20
+            and details is not None
+            and row not in self._pruning
+        ):
+            self._pruning.add(row)
+            try:
+                await self._drop_oldest(row, workflow, version)
+            finally:
+                self._pruning.remove(row)
         # Includes the effects that other nodes declare.
         stored = self._replica.state.definitions.get(compiled.plan)
         capacities = member_resources_of(self._replica.state.membership.members.values())
