@@ -132,13 +132,17 @@ class ClassifiedLoop:
         n = encryptor.encrypt(codec.encode(7.0)) if encryptor else codec.encode(7.0)
         self._context = object_of([(b"\xa4rows", self._rows), (b"\xa1n", n)])
 
-    def run(self, index, row=ROW, seeds=None, tenant_key=TENANT_KEY):
-        """Return the result of an item, and its key scopes."""
+    def encrypted_result(self, index, row=ROW, seeds=None, tenant_key=TENANT_KEY):
         loaded, keys = self._loaded, TaskKeys(row, seeds or {ROW: SEED}, PERSONAL.classes)
         classifier = TaskClassifier(tenant_key, keys, loaded.plan, loaded.flows, self._encryptor)
         task = item_task(self._segment, index, {0: self._rows}, self._context)
-        access, scopes = TaskAccess(self._encryptor, None, transform=classifier), set()
+        access = TaskAccess(self._encryptor, None, transform=classifier)
         [output] = self._executor.run_now(loaded, task, access).outputs.values()
+        return output
+
+    def run(self, index):
+        """Return the result of an item, and its key scopes."""
+        output, scopes = self.encrypted_result(index), set()
         output = self._encryptor.decrypt(output) if self._encryptor else output
         return codec.decode(ClassKeys(TENANT_KEY, seeds={ROW: SEED}).decrypt(output, seen=scopes)), scopes
 
@@ -177,7 +181,7 @@ def test_a_task_without_the_keys_does_not_get_what_another_has_decrypted(keys, e
     loop = ClassifiedLoop("inputs.rows[index].id")
     assert loop.run(1)[0] == 1
     with pytest.raises(error):
-        loop.run(2, **keys)
+        loop.encrypted_result(2, **keys)
     assert loop.run(3)[0] == 3
 
 

@@ -169,6 +169,7 @@ async def test_a_read_in_slices_returns_the_current_execution(replica, meanwhile
         replica.cancel("a")
     if meanwhile == "sleeps again":
         await replica.flush()
+        await until(lambda: not executions.sleeping._in_use)
     x, _ = finish(slices)
     if meanwhile in ("wakes", "ends"):
         assert x is None
