@@ -8,7 +8,6 @@ The copies have no audit records and no recordings, so the size of those is meas
 from __future__ import annotations
 
 import asyncio
-import json
 import random
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -21,6 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from benchmarks.growth.coordinator import Figures
+from benchmarks.harness.customers import REGISTRATION, batch_of
 from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import Load, get, post, send_request
 from benchmarks.harness.node_under_test import Node, NodeProcess, deploy_steps, wait_formed
@@ -37,11 +37,6 @@ _FEW: Final = 1_000
 _ROUNDS: Final = 9
 _SIGNALS: Final = 20  # in each round
 _W1: Final = one_task(2)
-_WORKFLOW: Final = {
-    "language": 2,
-    "policy": {"key": "inputs.customer"},
-    "nodes": [{"id": "renewal", "type": "wait_signal", "data": {"name": "renewed", "timeout": "720h"}}],
-}
 
 
 async def one_node(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
@@ -170,17 +165,12 @@ async def _signal_s(node: NodeProcess, customers: list[int]) -> float:
 async def _start_real_executions(folder: Path) -> float:
     """Fill the data directory `real`, and return the bytes that each execution has added to `history.db`."""
     async with _running(folder, "real") as [node]:
-        await node.json(post("/v1/workflows", json.dumps({"id": "customer", "workflow": _WORKFLOW}).encode()))
+        await node.json(post("/v1/workflows", REGISTRATION))
         for first in range(0, _REAL, 100):
-            starts = [{"workflow_id": "customer", "inputs": _inputs(n)} for n in range(first, first + 100)]
-            await node.json(post("/v1/executions:batch", json.dumps({"executions": starts}).encode()))
+            await node.json(post("/v1/executions:batch", batch_of(range(first, first + 100))))
         while (await node.json(get("/v1/status")))["engine"]["executions_sleeping"] < _REAL:
             await asyncio.sleep(0.1)
     return _bytes_in(folder / "real", "history.db*") / _REAL
-
-
-def _inputs(number: int) -> dict[str, Any]:
-    return {"customer": f"c{number}", "plan": "professional", "seats": 25, "currency": "EUR"}
 
 
 def _bytes_in(folder: Path, pattern: str) -> float:

@@ -5,84 +5,36 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
-from collections.abc import AsyncIterator, Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from collections.abc import AsyncIterator
 from functools import partial
-from http.client import HTTPConnection
 from itertools import count
 from time import sleep
-from typing import Any, Final
+from typing import Final
 
 from benchmarks.harness.node_source import ROOT, program_and_folder
-from benchmarks.harness.node_under_test import Node, NodeFailed, running_nodes
+from benchmarks.harness.node_under_test import running_nodes
 from benchmarks.harness.project import apply_project, file_of
 from benchmarks.harness.reading_app import orders
+from benchmarks.wide.blocking_api import BlockingApi
 from benchmarks.wide.row import Row, shortest_s
-from thaiyyal._transport.credentials import find_local_access
 
 CALLS: Final = 10_000
 UPLOADED_ROWS: Final = 8_500  # 0.8 MB
 RESULT_ROWS: Final = 42_000  # 4 MB
 BATCH_STARTS: Final = 1000
-STALL_S_MAX: Final = 0.02
 _FLUSH_S: Final = 3.0  # A waiting execution goes to sleep at the node's next flush.
-
-
-class _Api:
-    """A blocking client that does not parse responses, so that it adds little to the node's time."""
-
-    def __init__(self, node: Node) -> None:
-        self.address, self._process = f"{node.host}:{node.port}", node.processes[0]
-        self._log_in()
-
-    def restart_node(self) -> None:
-        asyncio.run(self._process.restart())
-        self._log_in()
-
-    def _log_in(self) -> None:
-        access = find_local_access(f"http://{self.address}")
-        self._headers = {"Content-Type": "application/json"}
-        if access is not None:
-            self._headers["Authorization"] = f"Bearer {access.token}"
-
-    def send(self, method: str, path: str, body: bytes | None = None) -> bytes:
-        with closing(HTTPConnection(self.address)) as connection:
-            connection.request(method, path, body, self._headers)
-            response = connection.getresponse()
-            if response.status >= 300:
-                raise NodeFailed(f"status {response.status}: {response.read(1000)!r}")
-            return response.read()
-
-    def start(self, workflow: str, inputs: dict[str, int], **options: Any) -> str:
-        body = json.dumps({"workflow_id": workflow, "inputs": inputs, **options}).encode()
-        return str(json.loads(self.send("POST", "/v1/executions", body))["id"])
-
-    def stall_row(self, case: str, work: Callable[[], object], prepare: Callable[[], object] = object) -> Row:
-        """Return the slowest health check during `work`, in the run that other processes disturbed least."""
-        stalls = []
-        with ThreadPoolExecutor(1) as thread:
-            for _ in range(5):
-                prepare()
-                job, longest = thread.submit(work), 0.0
-                while not (longest and job.done()):
-                    longest = max(longest, shortest_s(partial(self.send, "GET", "/healthz"), 1))
-                    sleep(0.002)
-                job.result()
-                stalls.append(longest)
-        return Row(f"Longest stall: {case}", "HTTP", min(stalls), "20 ms", STALL_S_MAX, 1)
 
 
 async def rows() -> AsyncIterator[Row]:
     async with running_nodes(nodes=1, data_parent=None, steps=()) as node:
-        api, files = _Api(node), [file_of("benchmarks.harness.reading_app")]
+        api, files = BlockingApi(node), [file_of("benchmarks.harness.reading_app")]
         await asyncio.to_thread(apply_project, api.address, steps=(), workflows=files)
         for measure in (_upload_rows, _result_rows, _history_rows, _batch_rows):
             for row in await asyncio.to_thread(measure, api):
                 yield row
 
 
-def _upload_rows(api: _Api) -> list[Row]:
+def _upload_rows(api: BlockingApi) -> list[Row]:
     document, tenth = (json.dumps(orders(size)).encode() for size in (UPLOADED_ROWS, UPLOADED_ROWS // 10))
     numbers = count()
 
@@ -104,7 +56,7 @@ def _upload_rows(api: _Api) -> list[Row]:
     ]
 
 
-def _result_rows(api: _Api) -> list[Row]:
+def _result_rows(api: BlockingApi) -> list[Row]:
     read, read_tenth = (
         partial(api.send, "GET", f"/v1/executions/{api.start('large-result', {'count': size}, wait_s=60)}")
         for size in (RESULT_ROWS, RESULT_ROWS // 10)
@@ -127,13 +79,13 @@ def _result_rows(api: _Api) -> list[Row]:
     ]
 
 
-def _batch_rows(api: _Api) -> list[Row]:
+def _batch_rows(api: BlockingApi) -> list[Row]:
     starts = [{"workflow_id": "waiting", "tags": {"number": str(number)}} for number in range(BATCH_STARTS)]
     start = partial(api.send, "POST", "/v1/executions:batch", json.dumps({"executions": starts}).encode())
     return [api.stall_row("Batch of 1,000 starts", start, partial(sleep, _FLUSH_S))]
 
 
-def _history_rows(api: _Api) -> list[Row]:
+def _history_rows(api: BlockingApi) -> list[Row]:
     sizes = (10, CALLS // 10, CALLS)
     ids = {calls: api.start("many-calls", {"calls": calls}, tags={"calls": str(calls)}) for calls in sizes}
 
