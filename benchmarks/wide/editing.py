@@ -117,7 +117,7 @@ class _Session:
             return process_time() - started
 
         try:
-            return await asyncio.to_thread(lambda: min(test_s() for _ in range(40)))
+            return await asyncio.to_thread(lambda: min(test_s() for _ in range(10)))
         finally:
             for name in ("steps", f"steps.{root.name}"):  # The other project has a `steps` of its own.
                 sys.modules.pop(name, None)
@@ -160,4 +160,4 @@ async def rows() -> AsyncIterator[Row]:
                 yield await row(
                     case, "CLI", partial(_Session.apply_s, commands=commands, edits=edits), 3, None
                 )
-        yield await row("Each further test", "pytest", _Session.test_s, 1)
+        yield await row("Each further test", "pytest", _Session.test_s, 8)

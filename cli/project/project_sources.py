@@ -57,9 +57,10 @@ def workflow_folder_files(folder: Path, report: Callable[[str], None] = lambda p
     """Return the files in a project's workflows/, except data files. `report` is as for `document_files`."""
     project, paths = Project(Path(os.path.abspath(folder)).parent), source_files(folder, report)
     used: set[str] = set()
-    if any(path.suffix != ".py" for path in paths):
+    python = [Path(os.path.abspath(path)) for path in paths if str(path).endswith(".py")]
+    if len(python) < len(paths):
         with suppress(StepsInvalid):  # Reading the code reports it.
-            used = project_sources(project, workflow_modules(project)).used
+            used = project_sources(project, list(filter(declares_workflows, python))).used
 
     def is_data(path: Path) -> bool:
         name = f"workflows/{path.relative_to(folder).as_posix()}"
