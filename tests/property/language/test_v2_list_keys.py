@@ -93,7 +93,8 @@ def test_groups_and_duplicates_follow_the_text_of_each_key(keys, is_old):
         return found
 
     items = range(len(keys))
-    assert outcome(is_old, lambda: grouped_by(keys, items)) == outcome(is_old, lambda: groups(text_of))
+    expected = outcome(is_old, lambda: groups(lambda key: "0" if repr(key) == "-0.0" else text_of(key)))
+    assert outcome(is_old, lambda: grouped_by(keys, items)) == expected
     firsts = outcome(is_old, lambda: [group[0] for group in groups(_identity_text).values()])
     assert outcome(is_old, lambda: distinct_by(keys, items)) == firsts
 

@@ -319,14 +319,14 @@ def text_of(value: Value) -> str:
     return text if text is not None else _to_json(value)
 
 
-def texts_of(values: Iterable[Value]) -> Iterator[str]:
-    """Yield `text_of` each value. A number that repeats is formatted only once."""
+def texts_of(values: Iterable[Value], *, are_keys: bool = False) -> Iterator[str]:
+    """Yield `text_of` each value. A number that repeats is formatted only once. As a key, -0 is 0."""
     numbers: dict[float, str] = {}
     for value in values:
         if type(value) is str:
             yield value
-        elif type(value) is float and value:  # 0 and -0 are equal, but their texts differ.
-            yield numbers.get(value) or numbers.setdefault(value, operators.number_text(value))
+        elif type(value) is float and (value or are_keys):  # 0 and -0 are equal, but their texts differ.
+            yield numbers.get(value) or numbers.setdefault(value, operators.number_text(value + 0.0))
         else:
             yield text_of(value)
 
@@ -599,7 +599,7 @@ def _zip(*arrays: Value) -> list[Value]:
 def grouped_by(keys: Iterable[Value], items: Sequence[Value]) -> dict[str, list[Value]]:
     """Group the items by the text of their keys."""
     groups: defaultdict[str, list[Value]] = defaultdict(list)
-    for text, item in zip(texts_of(keys), items, strict=True):
+    for text, item in zip(texts_of(keys, are_keys=True), items, strict=True):
         groups[text].append(item)
     return dict(groups)
 
@@ -611,7 +611,7 @@ def _group_by(items: Value, key: Callable[..., Value]) -> dict[str, list[Value]]
 
 def _key_by(items: Value, key: Callable[..., Value]) -> dict[str, Value]:
     array = _array(items)
-    return dict(zip(texts_of(map(key, array)), array, strict=True))
+    return dict(zip(texts_of(map(key, array), are_keys=True), array, strict=True))
 
 
 def _from_entries(entries: Value) -> dict[str, Value]:

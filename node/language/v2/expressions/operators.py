@@ -122,11 +122,10 @@ def equal(left: Value, right: Value) -> bool:
 
 
 def _coerce_numbers(left: Value, right: Value) -> tuple[Value, Value]:
-    """Convert both numbers to floats if one is a float, because that one has already lost its last digits."""
+    """Convert both numbers to floats if one is a float beyond 2**53, which has already lost its last digits."""
+    is_rounded = any(type(each) is float and abs(each) > INTEGER_EXACT_MAX for each in (left, right))
     return (
-        (_as_float(left), _as_float(right))
-        if float in (type(left), type(right)) and not emulate_release_0_1.get()
-        else (left, right)
+        (_as_float(left), _as_float(right)) if is_rounded and not emulate_release_0_1.get() else (left, right)
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import math
+import operator
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import cmp_to_key
@@ -12,13 +12,15 @@ from node.language.v2.expressions.operators import less
 from node.language.v2.expressions.scope import ExpressionError, emulate_release_0_1
 from node.language.values import Value
 
-_ORDERED_TYPES: Final = frozenset({float, int, str, datetime})
+_NUMBERS: Final = frozenset({float, int})
 
 
 def has_native_order(values: Sequence[Value]) -> bool:
-    """Return whether the values have a single type, and Python's `<` puts them in a total order."""
+    """Return whether the values are all numbers, strings or dates, and Python's `<` puts them in a total order."""
     types = set(map(type, values))
-    return len(types) <= 1 and types <= _ORDERED_TYPES and not (float in types and math.isnan(sum(values)))
+    if types <= _NUMBERS:
+        return not any(map(operator.ne, values, values, strict=True))  # NaN
+    return types in ({str}, {datetime})
 
 
 def sorted_by(keys: Sequence[Value], items: Sequence[Value], order: Value) -> list[Value]:
@@ -71,6 +73,8 @@ def compare_keys(left: Value, right: Value) -> int:
         return -1
     if right == "" and left != "" and _follows_blank(left):
         return 1
+    if type(left) in _NUMBERS and type(right) in _NUMBERS:  # `less` rounds, so it is not transitive.
+        return bool(left > right) - bool(left < right)
     if less(left, right):
         return -1
     return 1 if less(right, left) else 0
