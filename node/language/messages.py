@@ -68,6 +68,10 @@ def override_key(step: int) -> int:
     return ~step
 
 
+OUTER_KEY: Final = override_key(1 << 30)
+"""The key in `Task.inputs` to which a runner may move the field `outer` of `Task.item`, to share it between tasks."""
+
+
 class Task(Struct, frozen=True, array_like=True):
     """A dispatched segment, with everything that a runner needs apart from the plan."""
 

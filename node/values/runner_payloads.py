@@ -13,13 +13,13 @@ import hashlib
 import os
 import threading
 from abc import ABC, abstractmethod
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from node.language.messages import SegmentResult, Task
+from node.language.messages import OUTER_KEY, SegmentResult, Task
 from node.values.encrypted_format import for_store, from_store
 from node.values.recent_values import RecentValues
 from node.values.references import (
@@ -39,6 +39,7 @@ from node.values.references import (
 )
 
 _INPUTS: Final = b"\xa6inputs"
+_OUTER: Final = b"\xa5outer"
 
 
 class PayloadLost(Exception):
@@ -63,14 +64,22 @@ class PayloadExchange(ABC):
     def resolve_references(self, task: Task, *, is_repeated: bool = False) -> Task:
         """Return the task with each reference replaced by its value. Raises PayloadLost.
 
-        `is_repeated` means that further tasks will probably have the same inputs and earlier results.
+        `is_repeated` means that further tasks will probably have the same inputs, earlier results, shared state and
+        outer loop items.
         """
-        if not values_with_references(task):
+        # The shared state is never a payload, so a marker in it is the user's data.
+        state = task.state or b""
+        shares_state = is_repeated and len(state) > VALUE_INLINE_MAX and REFERENCE_MARKER not in state
+        if not shares_state and not values_with_references(task):
             return task
-        resolve = self._recent.get if is_repeated else self.resolve
+        resolve = self.resolve
+        if is_repeated:
+            task = _with_outer_apart(task)
+            resolve = partial(self._recent.get, in_use=(*task.inputs.values(), task.context, task.state))
         return replace(
             task,
             inputs={step: resolve(value) for step, value in task.inputs.items()},
+            state=resolve(state) if shares_state else task.state,
             context=task.context and resolve(task.context),
             item=self._resolve_value(task.item),
             resume=self._resolve_value(task.resume),
@@ -178,6 +187,15 @@ class RunnerPayloads(PayloadExchange):
         except OSError:
             temporary.unlink(missing_ok=True)
             raise
+
+
+def _with_outer_apart(task: Task) -> Task:
+    """Move the items of the enclosing loops to the task's inputs, if they refer to a payload."""
+    fields = dict(fields_of(task.item) or ()) if task.item and len(task.path) > 1 else {}
+    if REFERENCE_MARKER not in fields.get(_OUTER, b""):
+        return task
+    outer = fields.pop(_OUTER)
+    return replace(task, inputs={**task.inputs, OUTER_KEY: outer}, item=object_of(list(fields.items())))
 
 
 def task_payload_hashes(task: Task) -> list[bytes]:

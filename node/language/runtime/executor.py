@@ -25,6 +25,7 @@ from node.language.graph import inputs_of, is_satisfied
 from node.language.inputs import bind_inputs, convert_for_language_version
 from node.language.messages import (
     BREAKPOINT,
+    OUTER_KEY,
     SegmentResult,
     Spawn,
     StepError,
@@ -193,7 +194,8 @@ class _SegmentRun:
         state = self.state = RunState(task.execution_id, task.idempotency_key)
         steps = plan.steps
         for index, encoded in task.inputs.items():
-            state.results[steps[index].id] = computed_once(codec.decode, encoded)
+            if index != OUTER_KEY:
+                state.results[steps[index].id] = computed_once(codec.decode, encoded)
         is_test_run = GIVEN in plan.definition.step_types
         if (
             (task.state is None or plan.language_version == 2 or is_test_run or task.has_new_inputs)
@@ -212,6 +214,8 @@ class _SegmentRun:
         if task.item is not None:
             state.loop = codec.decode(task.item)
             assert state.loop is not None
+            if OUTER_KEY in task.inputs:
+                state.loop["outer"] = _copy_of_loop(computed_once(codec.decode, task.inputs[OUTER_KEY]))
             state.results[ITEM] = state.loop["item"]
         if is_test_run:
             apply_provided_state(state, is_fresh=task.state is None)
@@ -278,7 +282,8 @@ class _SegmentRun:
         state: bytes | None = None
         segment = self.segment
         continues = segment.edges_out if error is None else segment.error_edges
-        if segment.shared_state and (continues or (error is None and self.plan.has_handlers)):
+        is_needed = continues or (error is None and self.plan.has_handlers)
+        if segment.shared_state and is_needed and not self._only_reads_state():
             state = self.state.encode(self._inputs_in_context())
         is_handled = segment.error_edges or self.plan.code_step is not None
         response = failure.response if failure and is_handled and self.task.level >= 20 else None
@@ -295,6 +300,10 @@ class _SegmentRun:
             problems=self.problems,
             error_response=codec.encode(response) if response else None,
         )
+
+    def _only_reads_state(self) -> bool:
+        """Return whether the task is in a loop, where no step changes the shared state that the execution has."""
+        return bool(self.task.path) and self.task.state is not None
 
     def _inputs_in_context(self) -> set[str]:
         """Return the constants that only repeat an input. The next task has the inputs, so the state omits them."""
@@ -336,9 +345,10 @@ class _SegmentRun:
             except StepFailed as failed:
                 return self.finished(StepError(failed.code, str(failed), step.id, retryable=False))
             return SegmentResult({}, (), None, {}, spawn=spawn, problems=self.problems)
+        state = None if self._only_reads_state() else self.task.state
         if suspend.kind == "spawn":
             spawn = self._spawn(handover.step, suspend.data)
-            return SegmentResult({}, (), self.task.state, {}, None, None, spawn, problems=self.problems)
+            return SegmentResult({}, (), state, {}, None, None, spawn, problems=self.problems)
         wait = Wait(
             handover.step.index,
             suspend.kind,
@@ -351,7 +361,7 @@ class _SegmentRun:
         # These results are only for inspection. Their steps run again from the same state.
         if suspend.kind == BREAKPOINT:
             return SegmentResult(self.outputs, (), None, {}, None, wait, problems=self.problems)
-        return SegmentResult({}, (), self.task.state, {}, None, wait, problems=self.problems)
+        return SegmentResult({}, (), state, {}, None, wait, problems=self.problems)
 
     def _spawn(self, step: StepPlan, request: Mapping[str, Value]) -> Spawn:
         # Nodes of release 0.23.0 give every iteration of a `while_loop` the index 0.
@@ -389,6 +399,11 @@ def initial_task_state(plan: Plan, task: Task) -> RunState:
         return _SegmentRun(plan, task, _NO_SERVICES, is_inspected=True).state
     except _WalkAborted as stopped:
         raise StepFailed(stopped.error.message, code=stopped.error.code, retryable=False) from None
+
+
+def _copy_of_loop(loop: Value) -> Value:
+    """Copy a shared `loop` object and its outer ones, whose fields a test run may replace. The items stay shared."""
+    return loop and {name: _copy_of_loop(each) if name == "outer" else each for name, each in loop.items()}
 
 
 def _renew_context(plan: Plan, state: RunState) -> None:

@@ -25,6 +25,7 @@ from node.language.errors import EngineCrash, EvalError, LimitExceeded, StepFail
 from node.language.messages import ApprovalPrompt, StepPolicy
 from node.language.runtime.redaction import ConditionRedactor
 from node.language.runtime.signed_links import SignedLinkFactory
+from node.language.shared_values import computed_once
 from node.language.values import Value
 
 __all__ = [
@@ -419,11 +420,11 @@ class RunState:
 
         Each input is a constant too, unless the blob has a constant of that name.
         """
-        fields = codec.decode(blob)
+        fields = computed_once(codec.decode, blob)
         if type(fields) is not list or len(fields) < 8:
             raise codec.CodecError("the shared state of the execution is damaged")
         self.variables, self.accumulator, self.counter = fields[0], fields[1], fields[2]
         self.cache = {key: (value, expiry) for key, (value, expiry) in fields[3].items()}
-        self.context_vars, self.context_consts = fields[4], {**self.inputs, **fields[5]}
+        self.context_vars, self.context_consts = dict(fields[4]), {**self.inputs, **fields[5]}
         self.context = {**self.context_consts, **self.context_vars}
         self.http_calls, self.executions = fields[6], fields[7]

@@ -17,23 +17,27 @@ shared_bytes_min: Final = 1024
 
 
 class BatchValues:
-    """The latest inputs and earlier results in a batch. Each is released with the last task that uses it."""
+    """The latest inputs, earlier results and shared state in a batch. Each is released with its last task."""
 
     def __init__(self) -> None:
-        self._latest: dict[tuple[str, int | None], SharedValue] = {}  # by execution and step
+        self._latest: dict[tuple[str, int | str], SharedValue] = {}  # by execution, and step or field
 
     def share(self, task: Task) -> Task:
         """Return an equal task, whose values are those of an earlier task of its execution where possible."""
-        if max([len(task.context or b""), *map(len, task.inputs.values())]) < shared_bytes_min:
+        if (
+            max([len(task.context or b""), len(task.state or b""), *map(len, task.inputs.values())])
+            < shared_bytes_min
+        ):
             return task
         return replace(
             task,
             inputs={step: self._shared(task, step, value) for step, value in task.inputs.items()},
-            context=task.context and self._shared(task, None, task.context),
+            context=task.context and self._shared(task, "context", task.context),
+            state=task.state and self._shared(task, "state", task.state),
         )
 
-    def _shared(self, task: Task, step: int | None, value: bytes) -> bytes:
-        key = task.execution_id, step
+    def _shared(self, task: Task, place: int | str, value: bytes) -> bytes:
+        key = task.execution_id, place
         if self._latest.get(key) != value:
             self._latest[key] = SharedValue(value)
         return self._latest[key]

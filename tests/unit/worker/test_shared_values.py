@@ -230,6 +230,80 @@ def test_a_constant_with_the_name_of_an_input_stays_in_the_shared_state(value):
     assert read(rows=[], flag=False)[1] == {"rows": [], "flag": value}
 
 
+def load_nested(executor, body):
+    """Return the plan of nested loops after two variables, and its segments. The body has two of them."""
+    nodes = [
+        {"id": "all", "type": "expression", "data": {"expression": "inputs.rows"}},
+        {"id": "store", "type": "variable", "data": {"var_name": "rows", "var_op": "set"}},
+        {"id": "groups", "type": "for_each", "data": {"items": "{{ [1] }}"}},
+        {"id": "each", "type": "for_each", "data": {"items": "{{ [1] }}"}},
+        {"id": "body", "type": "expression", "data": {"expression": body}},
+        {"id": "wait", "type": "wait_signal", "data": {"name": "go"}},
+    ]
+    edges = [
+        {"source": a["id"], "target": b["id"]} | ({"sourceHandle": "item"} if a["type"] == "for_each" else {})
+        for a, b in pairwise(nodes)
+    ]
+    loaded = load(executor, nodes, edges)
+    return loaded, next(each.index for each in loaded.plan.segments if 4 in each.steps)
+
+
+def nested_task(segment, index, group, state=None):
+    outer = object_of([(b"\xa4item", group), (b"\xa5index", codec.encode(3.0)), (b"\xa5outer", b"\xc0")])
+    item = object_of(
+        [(b"\xa4item", b"\xc0"), (b"\xa5index", codec.encode(float(index))), (b"\xa5outer", outer)]
+    )
+    return Task("x", segment, (3, index), 1, b"", {}, state, None, item, None, "", None)
+
+
+@pytest.mark.parametrize("is_classified", [False, True])
+def test_further_items_of_an_inner_loop_do_not_process_the_outer_item(processed, is_classified):
+    store, keys = Store(), TaskKeys(ROW, {ROW: SEED}, PERSONAL.classes)
+    executor, rows = SegmentExecutor(Services(), store), codec.encode(ROWS)
+    loaded, segment = load_nested(executor, "loop.outer.item[index].id + loop.outer.index")
+    group = store.reference(
+        class_encryptor_for(TENANT_KEY, PERSONAL, SEED).encrypt(rows) if is_classified else rows
+    )
+    for n in range(4):
+        store.bytes_read, processed[:], scopes = 0, [], set()
+        classifier = (
+            TaskClassifier(TENANT_KEY, keys, loaded.plan, loaded.flows, None) if is_classified else None
+        )
+        result = executor.run_now(
+            loaded, nested_task(segment, n, group), TaskAccess(None, None, transform=classifier)
+        )
+        assert (store.bytes_read + sum(processed) > 1000) == (n == 0)
+        assert (
+            codec.decode(ClassKeys(TENANT_KEY, seeds={ROW: SEED}).decrypt(result.outputs[4], seen=scopes))
+            == n + 3
+        )
+        assert scopes == ({PERSONAL} if is_classified else set())
+
+
+@pytest.mark.parametrize("count", [10, 500])
+def test_further_items_neither_decode_nor_return_a_large_variable(processed, count):
+    executor, values = SegmentExecutor(Services(), Store()), BatchValues()
+    loaded, segment = load_nested(executor, "variables.rows[index].id")
+    first = Task("x", 0, (), 1, b"", {}, None, codec.encode({"rows": ROWS[:count]}), None, None, "", None)
+    state = executor.run_now(loaded, replace(first, level=LEVEL_0_24)).state
+    for n in range(4):
+        processed.clear()
+        task = nested_task(segment, n, b"\xc0", bytes(bytearray(state)))
+        result = executor.run_now(loaded, values.share(task) if count == 10 else task)
+        assert (sum(processed) > 1000) == (n == 0)
+        assert (codec.decode(result.outputs[4]), result.state) == (n, None)
+
+
+def test_the_values_of_one_task_do_not_evict_each_other(monkeypatch):
+    monkeypatch.setattr(recent_values, "retained_bytes_max", 150_000)
+    store = Store()
+    a, b = (store.reference(codec.encode(x * 100_000)) for x in "ab")
+    for n in range(3):
+        store.bytes_read = 0
+        store.resolve_references(item_task(1, n, {0: a, 1: b}, None), is_repeated=True)
+        assert (store.bytes_read > 0) == (n == 0)
+
+
 def test_the_search_for_references_skips_the_inline_inputs(monkeypatch):
     store, visited, head = Store(), [], references._head
     a, b = (store.reference(codec.encode(text)) for text in "ab")

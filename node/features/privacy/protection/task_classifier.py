@@ -21,6 +21,7 @@ from node.features.privacy.protection.text_parts import TextParts
 from node.language import codec
 from node.language.classification.reads import ReadSet, StepFlow
 from node.language.messages import (
+    OUTER_KEY,
     ClassifiedDataUse,
     NewDataKey,
     SegmentResult,
@@ -135,6 +136,7 @@ class TaskClassifier(TaskTransform):
         """Return the task with decrypted values. Raises `DataErased`, `DecryptionFailed` or `ReferenceInvalid`."""
         if self._task_keys.row and self._task_keys.row not in self._task_keys.seeds:
             raise DataErased("the classified data of this execution is erased")
+        self._rows += computed_once(enclosing_item_rows, task.inputs.get(OUTER_KEY, b""))
         self._rows += enclosing_item_rows(task.item)
         steps = steps_to_run(task, self._plan.segments[task.segment].steps)
         context, inputs = task.context and self._decrypt_inputs(task.context), {}
@@ -191,7 +193,9 @@ class TaskClassifier(TaskTransform):
 
     def _decrypt_item(self, item: bytes) -> bytes:
         fields = {name: self._decrypt(value) for name, value in fields_of(item) or ()}
-        self._outer = _merge_labels([label for _, label in fields.values()])
+        self._outer = _merge_labels(
+            [label for _, label in fields.values()] + [self._results.pop(OUTER_KEY, _NONE)]
+        )
         self._item = _Label(self._outer.classes, fields[_ITEM][1].depth)
         return object_of([(name, value) for name, (value, _) in fields.items()])
 
