@@ -251,6 +251,7 @@ class DropVersions(InternalCommand, frozen=True, tag=300):
         if workflow is None:
             return None
         to_drop = set(self.numbers) - workflow.required_versions()
+        state.extensions.only(ValueProtection).versions_dropping(state, self.workflow_id, to_drop)
         for version in workflow.versions:
             state.definitions[version.plan].references -= version.version in to_drop
         workflow.versions = [each for each in workflow.versions if each.version not in to_drop]

@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
+from node.authorization.tenants import name_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands import workflows
 from node.coordinator.run.commands.workflows import RegistrationDetails
@@ -14,9 +15,10 @@ from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor, draw_of, resolve
+from node.features.privacy.protection.inherited_classes import inherited_classification
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases import state as r
-from node.language.messages import Concurrency
+from node.language.messages import Concurrency, WorkflowClassification
 from tests.unit.coordinator.plans import Machine, chain, done, failed, put
 from tests.unit.coordinator.plans import start as starting
 
@@ -160,3 +162,19 @@ def test_sequential_keys_are_distributed_evenly(form):
     twentieths = Counter(draw_of(form.format(n)) // 500 for n in range(20_000))
     assert sorted(twentieths) == list(range(20))
     assert all(880 < count < 1120 for count in twentieths.values())  # four standard deviations
+
+
+def test_a_deleted_version_that_was_rolled_back_still_passes_its_data_classes_on():
+    marks = WorkflowClassification(inputs={"email": ("contact",)})
+    plain, classified, later = PLANS[0], replace(PLANS[1], marks=marks), PLANS[2]
+    m = Machine(plain, classified, later)
+    m.state.level = LEVEL
+    register(m, 0)
+    register(m, 1)
+    m.do(r.RollBack("w", "live", 2, ANN))
+    register(m, 2)
+    m.do(c.DropVersions("w", [2]))
+    assert [each.version for each in m.state.workflows["w"].versions] == [1, 3]
+    m.state.vault.has_class_keys = True
+    for plan in (plain, later):
+        assert inherited_classification(m.state, *name_of("w"), plan.hash) == marks
