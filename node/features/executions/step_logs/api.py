@@ -32,6 +32,7 @@ TAG: Final = "executions"
 
 lines_max: Final = 10_000
 """The most lines in one response. `execution_bytes_max` allows an execution hardly any more."""
+_HISTORY_PAGE_EVENTS: Final = 1000
 _WAIT_S: Final = 30.0
 """The length of one wait for a followed execution to end. Each new wait checks the caller's access again."""
 
@@ -65,11 +66,8 @@ async def get_lines(
         _filter_by_step(gathered.lines, step),
         gaps.reasons_for(gathered, execution.created_at, call.caller.tenant),
     )
-    if not lines and not reasons:
-        with masked_reads():
-            history = await call.call_leader(GetHistory(execution.id))
-        if gaps.has_lost_attempt(history, step):
-            reasons.append("attempt_lost")
+    if not lines and not reasons and await _has_lost_attempt(call, execution.id, step):
+        reasons.append("attempt_lost")
     return Logs(
         lines=[LogLineView.of(line) for line in await call.node.opening.texts(lines[-limit:])],
         omitted=max(len(lines) - limit, 0),
@@ -100,6 +98,19 @@ async def _authorized_execution(call: Call) -> ExecutionView:
     execution_id = await execution_id_of(call)
     with masked_reads():
         return await call.node.engine.get(execution_id)
+
+
+async def _has_lost_attempt(call: Call, execution_id: str, step: str | None) -> bool:
+    """Search the execution's history for a lost attempt, one page at a time."""
+    after = 0
+    while True:
+        with masked_reads():
+            events = await call.call_leader(GetHistory(execution_id, after, _HISTORY_PAGE_EVENTS))
+        if gaps.has_lost_attempt(events, step):
+            return True
+        if len(events) < _HISTORY_PAGE_EVENTS:
+            return False
+        after = events[-1].seq
 
 
 async def _new_lines(

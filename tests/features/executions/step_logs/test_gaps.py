@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from node.api.shared.queries import GetHistory
 from node.coordinator.engine import ExecutionEvent
+from node.features.executions.step_logs import api
 from node.features.executions.step_logs.gaps import has_lost_attempt, reasons_for
 from node.features.executions.step_logs.lines import GatheredStepLogs, StepLogCoverage, StepLogReadRequest
 from node.features.executions.step_logs.store import StepLogSettings, StepLogStore
@@ -57,3 +61,18 @@ def test_only_a_lost_attempt_of_the_requested_step_counts() -> None:
         ExecutionEvent(seq=2, time=0.0, type="step_failed", step="b", detail={"code": "http_status"}),
     ]
     assert [has_lost_attempt(events, step) for step in (None, "a", "b")] == [True, True, False]
+
+
+@pytest.mark.parametrize(("count", "lost"), [(1000, 1000), (2500, 1001), (2500, 2500), (2000, 0)])
+async def test_the_whole_history_is_searched_for_a_lost_attempt(count: int, lost: int) -> None:
+    events = [
+        ExecutionEvent(seq=seq, time=0.0, type="attempt_failed", step="a", detail={"code": code})
+        for seq in range(1, count + 1)
+        for code in ["worker_lost" if seq == lost else "http_status"]
+    ]
+
+    async def call_leader(query: GetHistory) -> list[ExecutionEvent]:
+        return events[query.after : query.after + query.limit]
+
+    call: Any = SimpleNamespace(call_leader=call_leader)
+    assert await api._has_lost_attempt(call, "e", None) == bool(lost)
