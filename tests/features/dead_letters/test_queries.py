@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
+from node.cluster.rpc.queries import Query
 from node.coordinator.run.encoded_values import with_item
 from node.coordinator.settings import Settings
 from node.coordinator.state.executions.deadletters import DeadLetterLimits
@@ -327,3 +329,12 @@ def test_editing_an_item_leaves_the_rest_of_the_iteration_context_unchanged() ->
     assert big.encoded() in edited
     plain = edited.replace(big.encoded(), codec.encode("OUTER"))
     assert codec.decode(plain) == {"item": {"n": 2.0}, "index": 3.0, "outer": "OUTER"}
+
+
+def test_a_leader_without_the_field_with_writes_accepts_the_query() -> None:
+    class Older(Query[None], frozen=True, tag=3):
+        id: str
+        with_inputs: bool = False
+
+    sent = msgspec.msgpack.encode(GetDeadLetter("dl-1", with_writes=False))
+    assert msgspec.msgpack.decode(sent, type=Older) == Older("dl-1")
