@@ -9,19 +9,22 @@ from pathlib import Path
 from typing import Any
 
 from cli.common import exits
-from cli.ui.output import note
+from cli.ui.output import note, printable_json
 from cli.ui.text import size_text
 from thaiyyal.files import File
 lazy from thaiyyal.client import Execution
 
 
-def save_files(result: Any, target: str) -> None:
+def save_files(result: Any, target: str, *, is_large: bool = False) -> None:
     """Save the result's files in the directory `target`, or its only file as `target`.
 
+    A result without files is saved as JSON if it is too large to show (`is_large`).
     File names are untrusted, so an existing file is overwritten only if `target` names it. A failure ends the command.
     """
     files = list(_files_in(result, ""))
     path = Path(target)
+    if not files and is_large:
+        files = [("", File(printable_json(result).encode(), "application/json", "result.json"))]
     if not files:
         raise exits.Stop("the result has no files; omit --output to show it", exits.NOT_OK)
     if not path.is_dir() and not target.endswith("/"):
@@ -45,9 +48,19 @@ def save_files(result: Any, target: str) -> None:
 
 
 def print_save_hint(execution: Execution) -> None:
-    """Print how to save the result's files, if it has any, because their content is not shown."""
-    if next(_files_in(execution.final_output, ""), None) is not None:
-        note(f"to save its files: thaiyyal-node executions show {execution.id} --output DIR")
+    """Print how to save the parts of the result that are not shown: large values and the content of files."""
+    command = f"thaiyyal-node executions show {execution.id} --output DIR"
+    if has_references(execution.final_output):
+        note(f"the result is too large to show; to save it: {command}")
+    elif next(_files_in(execution.final_output, ""), None) is not None:
+        note(f"to save its files: {command}")
+
+
+def has_references(value: Any) -> bool:
+    """Return whether a value has a `$payload` reference in place of a part that did not fit in the response."""
+    if isinstance(value, dict):
+        return value.keys() == {"$payload", "bytes"} or any(map(has_references, value.values()))
+    return isinstance(value, list) and any(map(has_references, value))
 
 
 def _files_in(value: Any, location: str) -> Iterator[tuple[str, File]]:

@@ -19,7 +19,7 @@ from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.read_options import strong_option, why_option
-from cli.executions.result_files import save_files
+from cli.executions.result_files import has_references, print_save_hint, save_files
 from cli.ui.execution_output import ITEMS_MAX, is_summarized, print_execution
 from cli.ui.output import print_json
 from cli.ui.paging import note_truncated
@@ -38,7 +38,11 @@ PARENT = "executions"
     help="Seconds to wait for the execution to end. If it restarts, its last successor is shown.",
 )
 @click.option(
-    "--output", "-o", "save", metavar="DIR|FILE", help="Save the files in the result to this folder or file."
+    "--output",
+    "-o",
+    "save",
+    metavar="DIR|FILE",
+    help="Save the result's files, or a result that is too large to show, here.",
 )
 @click.option("--all", "shows_all", is_flag=True, help="Show every call and loop item, as --json does.")
 @strong_option
@@ -62,12 +66,13 @@ def command(
             raise exits.Stop(
                 f"the execution is {execution.status}; add --wait 60 to wait for its result", exits.NOT_OK
             )
-        save_files(result, save)
+        save_files(result, save, is_large=has_references(execution.final_output))
         if not as_json:
             return
     if as_json:
         print_json(execution.raw)
     else:
         print_execution(execution, steps=True, items_max=None if shows_all else ITEMS_MAX)
+        print_save_hint(execution)
         if not shows_all and is_summarized(execution):
             note_truncated("add --all to see every call and loop item")

@@ -646,7 +646,12 @@ class PayloadEngine(ClusterEngine):
         mapper = mapper_of(kind)
         found = values_in(response, mapper) if mapper is not None else []
         values = [value for value, _ in found]
-        values = await self._inline_payloads(values, tenant) if any(map(_needs_resolving, values)) else []
+        if any(map(_needs_resolving, values)):
+            has_final = type(response) is ExecutionView and response.final_output is not None
+            final_at = len(response.node_results) if has_final else None  # It is the next field.
+            values = await self._inline_payloads(values, tenant, final_at)
+        else:
+            values = []
         response, resolved = await self._crypto.answer(
             response, values, tenant, is_own=is_own, is_whole=is_whole
         )
@@ -660,20 +665,21 @@ class PayloadEngine(ClusterEngine):
 
     async def _with_results(self, view: ExecutionView, *, is_own: bool) -> ExecutionView:
         """Resolve only the results of an execution. This is the fast path for responses without error texts."""
-        results, final = view.node_results, view.final_output
-        opaque = [
-            value for value in (*results.values(), final) if value is not None and _needs_resolving(value)
-        ]
-        values = opaque
-        if any(REFERENCE_MARKER in value for value in opaque):
-            values = await self._inline_payloads(opaque, view.tenant)  # Each copy counts against the limit.
-        distinct = dict(zip(opaque, values, strict=True))
-        _, values = await self._crypto.answer(None, list(distinct.values()), view.tenant, is_own=is_own)
-        resolved = dict(zip(distinct, await self._crypto.mask_credentials(values, view.tenant), strict=True))
-        results = {step: resolved.get(value, value) for step, value in results.items()}
-        return msgspec.structs.replace(
-            view, node_results=results, final_output=final and resolved.get(final, final)
-        )
+        results: dict[str | None, bytes | None] = {**view.node_results, None: view.final_output}  # type: ignore[dict-item]
+        opaque = {
+            key: value for key, value in results.items() if value is not None and _needs_resolving(value)
+        }
+        values = list(opaque.values())
+        if any(REFERENCE_MARKER in value for value in values):
+            values = await self._inline_payloads(
+                values, view.tenant, len(values) - 1 if None in opaque else None
+            )
+        distinct = list(dict.fromkeys(values))
+        _, opened = await self._crypto.answer(None, distinct, view.tenant, is_own=is_own)
+        resolved = dict(zip(distinct, await self._crypto.mask_credentials(opened, view.tenant), strict=True))
+        results.update(zip(opaque, map(resolved.__getitem__, values), strict=True))
+        final = results.pop(None)
+        return msgspec.structs.replace(view, node_results=results, final_output=final)
 
     async def _resolve_view(self, view: ExecutionView) -> ExecutionView:
         """Resolve an execution view for the caller. Most views need no work."""
@@ -687,19 +693,31 @@ class PayloadEngine(ClusterEngine):
         resolved: ExecutionView = await self._resolve_response(view, ExecutionView, view.tenant)
         return resolved
 
-    async def _inline_payloads(self, values: Sequence[bytes], tenant: str) -> list[bytes]:
-        """Inline referenced payloads, smallest first. The ones that do not fit become `$payload` objects."""
-        found = {reference: None for value in values for reference in find_references(value)}
-        texts: dict[PayloadReference, bytes] = {}
-        left = RESULTS_INLINE_MAX
-        for reference in sorted(found, key=lambda reference: reference.size):
-            times = sum(value.count(reference.encoded()) for value in values)
-            if reference.size * times <= left:
-                left -= reference.size * times
-                texts[reference] = await self._read_payload(reference, tenant)
-            else:
-                texts[reference] = to_json_reference(reference)
-        return [replace_references(value, texts.__getitem__) for value in values]
+    async def _inline_payloads(
+        self, values: Sequence[bytes], tenant: str, final_at: int | None = None
+    ) -> list[bytes]:
+        """Inline referenced payloads. The ones that do not fit become `$payload` objects.
+
+        The final output, at index `final_at`, comes first, and then the smallest payloads. Each copy counts.
+        """
+        inlined, left = list(values), RESULTS_INLINE_MAX
+        contents: dict[PayloadReference, bytes] = {}
+        others = [at for at in range(len(values)) if at != final_at]
+        for group in [others] if final_at is None else [[final_at], others]:
+            found = {reference: None for at in group for reference in find_references(values[at])}
+            texts: dict[PayloadReference, bytes] = {}
+            for reference in sorted(found, key=lambda reference: reference.size):
+                size = reference.size * sum(values[at].count(reference.encoded()) for at in group)
+                if size <= left:
+                    left -= size
+                    if reference not in contents:
+                        contents[reference] = await self._read_payload(reference, tenant)
+                    texts[reference] = contents[reference]
+                else:
+                    texts[reference] = to_json_reference(reference)
+            for at in group:
+                inlined[at] = replace_references(values[at], texts.__getitem__)
+        return inlined
 
     async def _read_payload(self, reference: PayloadReference, tenant: str) -> bytes:
         try:

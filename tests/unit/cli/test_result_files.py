@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from cli.common import exits
-from cli.executions.result_files import save_files
+from cli.executions.result_files import has_references, print_save_hint, save_files
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal import File
@@ -73,3 +75,15 @@ async def test_a_file_goes_through_a_local_run(command: Command, tmp_path: Path)
     assert (status, "No such file" in err) == (2, True)
     status, _, err = await command("run", str(workflow), "--local", "--file", "logo")
     assert (status, err) == (2, transcribed())
+
+
+def test_a_result_that_is_too_large_to_show_is_saved_as_json(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shown = {"rows": [{"$payload": "ab" * 32, "bytes": 9_000_000}]}
+    execution: Any = SimpleNamespace(id="e1", final_output=shown)
+    print_save_hint(execution)
+    assert "executions show e1 --output DIR" in " ".join(capsys.readouterr().err.split())
+    save_files({"rows": [1, "é"]}, f"{tmp_path}/out/", is_large=has_references(shown))
+    assert json.loads((tmp_path / "out" / "result.json").read_bytes()) == {"rows": [1, "é"]}
+    assert not has_references({"rows": [{"bytes": 1}]})

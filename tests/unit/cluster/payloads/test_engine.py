@@ -30,7 +30,7 @@ from node.features.dead_letters.queries import GetDeadLetter
 from node.features.dead_letters.views import DeadLetterView
 from node.features.executions.control.queries import CancelExecution
 from node.language import codec
-from node.language.messages import SegmentResult, Task, Wait
+from node.language.messages import SegmentResult, StepError, Task, Wait
 from node.values.encrypted_format import wrap_encrypted_body
 from node.values.input_binding import bind_opaque_inputs
 from node.values.json_references import with_json_references
@@ -600,3 +600,36 @@ async def test_references_in_a_query_response_are_resolved(
     async with edge(tmp_path, b"\x01") as (_, engine):
         seen = await engine.call_leader(GetDeadLetter("dl-1", with_inputs=True))
     assert (seen.inputs, seen.item) == ({"s0": BIG, "s1": codec.encode(1)}, None)
+
+
+@pytest.mark.parametrize("error", [None, sample(StepError)], ids=["only results", "any response"])
+@pytest.mark.parametrize(
+    ("copies", "inlined"), [(0.9, ["a"]), (1.2, ["final"]), (1.9, ["final", "a"]), (2.9, ["final", "a", "b"])]
+)
+async def test_the_final_output_is_inlined_before_the_results_of_steps(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    error: StepError | None,
+    copies: float,
+    inlined: list[str],
+) -> None:
+    smaller = codec.encode("x" * (len(BIG) // 2))
+    contents = {manifest_of(pieces(each)).reference: each for each in (smaller, BIG)}
+    first, last = (each.encoded() for each in contents)
+
+    async def read(parts: Any, name: bytes, tenant: str) -> AsyncIterator[bytes]:
+        yield next(content for reference, content in contents.items() if reference.hash == name)
+
+    async def ask(engine: ClusterEngine, query: Any, *, stale: bool = False) -> ExecutionView:
+        results = {"a": first, "b": last}
+        return replace(view, node_results=results, final_output=last, error=error)
+
+    monkeypatch.setattr(Unreadable, "read", read)
+    monkeypatch.setattr("node.cluster.payloads.engine.RESULTS_INLINE_MAX", int(copies * len(BIG)))
+    async with edge(tmp_path, b"\x01") as (rig, engine):
+        (view,) = await engine.start([rig.request()], wait_s=10)
+        assert isinstance(view, ExecutionView)
+        monkeypatch.setattr(ClusterEngine, "call_leader", ask)
+        seen = await engine.call_leader(CancelExecution(view.id))
+    values = {"final": seen.final_output, **seen.node_results}
+    assert [name for name, value in values.items() if value in (smaller, BIG)] == inlined
