@@ -278,8 +278,8 @@ _OPERATIONS: dict[str, Callable[[Value, Value], Value]] = {
     "**": operators.power,
     "<": operators.less,
     "<=": operators.less_or_equal,
-    ">": lambda left, right: operators.less(right, left),
-    ">=": lambda left, right: operators.less_or_equal(right, left),
+    ">": operators.greater,
+    ">=": operators.greater_or_equal,
     "==": operators.equal,
     "!=": lambda left, right: not operators.equal(left, right),
 }

@@ -183,7 +183,9 @@ def number(value: Value, what: str) -> float:
 
 
 def conversion_hint(*values: Value) -> str:
-    """Return the end of an error message that suggests a conversion if one of the values is a numeric string."""
+    """Return the end of an error message that suggests a fix if one of the values is null or a numeric string."""
+    if any(value is None for value in values):
+        return "; filter out the nulls first, or give a default, as in `x ?? 0`"
     if any(map(is_formatted_number, values)):
         return f"; {SET_COLUMN_TYPE}"
     return f"; {CONVERT}" if any(map(is_numeric, values)) else ""
@@ -385,6 +387,16 @@ def less(left: Value, right: Value) -> bool:
 def less_or_equal(left: Value, right: Value) -> bool:
     left, right = _comparable_pair(left, right)
     return bool(left <= right)
+
+
+def greater(left: Value, right: Value) -> bool:
+    left, right = _comparable_pair(left, right)
+    return bool(left > right)
+
+
+def greater_or_equal(left: Value, right: Value) -> bool:
+    left, right = _comparable_pair(left, right)
+    return bool(left >= right)
 
 
 def _comparable_pair(left: Value, right: Value) -> tuple[Value, Value]:

@@ -431,8 +431,8 @@ def _check_number(step: Step, item: Value, field: str) -> None:
     value = _field_of(step, item, field)
     if type(value) not in (float, int):
         raise StepFailed(
-            f"{step.type} adds up field {field!r}, which is {kind_name(value)} in `{preview_value(item)}`"
-            f"{conversion_hint(value)}",
+            f"{step.type} needs a number in field {field!r}, which is {kind_name(value)} in "
+            f"`{preview_value(item)}`{conversion_hint(value)}",
             code="wrong_type",
             retryable=False,
         )

@@ -74,6 +74,8 @@ def test_results(kind: str, data: dict[str, Any], given: Any, expected: Any) -> 
         ("sort", {}, [1, "a"], transcribed('sort')),
         ("sort", {"key": "item.k"}, [{"k": 1}, {"k": "a"}], transcribed('sort.key')),
         ("group_by", {"field": "g", "aggregate": "sum", "value_field": "x"}, [{"g": 1}], transcribed("'x'")),
+        ("group_by", {"field": "g", "aggregate": "max", "value_field": "x"}, [{"g": 1, "x": None}],
+         transcribed("needs a number", "??")),
         ("expression", {"expression": "missing + 1"}, {}, transcribed('1')),
         ("condition", {"condition": "input + 1"}, 1, transcribed()),
         ("switch", {"cases": [{"when": "input > 5", "output_path": "p"}]}, 1, transcribed()),

@@ -272,3 +272,12 @@ def test_every_function_has_a_row_that_can_be_shown() -> None:
     for name, row in FUNCTIONS.items():
         assert row.description, name
         assert row.arguments_max is None or row.arguments_min <= row.arguments_max
+
+
+@pytest.mark.parametrize(
+    "text", ["nul > 2", "nul >= 2", "nul < 2", "sum([1, nul])", "avg([1, nul])", "max([1, nul])"]
+)
+def test_an_error_about_null_suggests_a_default_and_names_the_operands_in_order(text: str) -> None:
+    with pytest.raises(ExpressionError) as raised:
+        evaluate(text)
+    assert str(raised.value) == transcribed("??", *["null and number"] * text.startswith("nul"))
