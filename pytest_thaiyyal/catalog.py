@@ -6,6 +6,7 @@ import json
 import sys
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from difflib import get_close_matches
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -23,7 +24,7 @@ from node.coordinator.definition_cache import CompiledDefinition
 from node.errors import RequestInvalid, TooLarge
 from node.features.integrations.sources import bundled
 from node.language.packages.descriptions import PackageDescription
-from node.language.packages.pins import custom_step_types_in
+from node.language.packages.pins import PACKAGE_STEP_HINT, custom_step_types_in
 from node.language.v2.steps.code import FUNCTION_PREFIX
 from pytest_thaiyyal.mocks import fail
 from thaiyyal import StepTypeError, step_types, workflows
@@ -91,6 +92,8 @@ class Catalog:
         problems: list[str] = []
         if self._project is not None:
             folder = read_folder(self._project.workflows, {}, only=workflow_id)
+            if workflow_id in folder.invalid:
+                fail("\n".join([f"workflow {workflow_id} cannot be loaded:", *folder.problems]))
             if workflow_id in folder.files:
                 return self._added.setdefault(workflow_id, folder.files[workflow_id].source.value)
             problems = read_folder(self._project.workflows, {}).problems
@@ -132,6 +135,8 @@ def compile_workflow(
         elif name in mocked:
             steps[name] = _ANY_STEP
         else:
+            for similar in get_close_matches(name, step_types.registered(), n=1):  # for "did you mean"
+                steps[similar] = describe_step(step_types.registered()[similar])
             missing.append(
                 f"Import the module that declares {name}, or call workflows.mock({name!r}, RESULT)."
             )
@@ -141,7 +146,8 @@ def compile_workflow(
     try:
         compiled = language_compiler()(json.dumps(tree).encode(), {own.pin: own, **packages})
     except (RequestInvalid, TooLarge) as error:
-        fail("\n".join([f"workflow {workflow_id} is invalid: {problems_text(error)}", *missing]))
+        text = problems_text(error).replace(PACKAGE_STEP_HINT, "")  # A test has no cluster.
+        fail("\n".join([f"workflow {workflow_id} is invalid: {text}", *missing]))
     if mistakes := [f"  {each.path}: {each.message}" for each in compiled.mistakes]:
         fail("\n".join([f"workflow {workflow_id} is invalid:", *mistakes]))
     control = msgspec.structs.replace(compiled.control, packages=())  # No node has to install them.

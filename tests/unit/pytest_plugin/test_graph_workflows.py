@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from pytest_thaiyyal import HttpResponse, world
+from pytest_thaiyyal.catalog import Catalog
 from tests.transcripts import transcribed
 from thaiyyal import ExecutionFailed, StepFailed, step_type
 
@@ -289,3 +290,31 @@ def test_mistakes_in_a_test_are_explained(workflows):
     explained(failure(workflows.advance, -1))
     workflows.mock("catch")
     explained(failure(workflows.run, get))
+
+
+def test_a_misspelled_step_type_gets_a_suggestion(workflows):
+    @step_type("shop.reserve")
+    def reserve() -> int:
+        return 1
+
+    text = failure(workflows.run, chain(step("a", "shop.reserv")))
+    assert text == transcribed("did you mean 'shop.reserve'")
+    assert "cluster" not in failure(workflows.run, chain(step("a", "other.thing")))
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"order.yaml": "nodes: ["},
+        dict.fromkeys(["order.yaml", "order.json"], json.dumps(chain(step("a", "number", value=1)))),
+    ],
+    ids=["broken", "duplicate"],
+)
+def test_a_project_workflow_with_a_file_problem_is_not_reported_as_missing(tmp_path, files):
+    (tmp_path / "thaiyyal.toml").write_text('name = "shop"')
+    (tmp_path / "workflows").mkdir()
+    for name, text in files.items():
+        (tmp_path / "workflows" / name).write_text(text)
+    first, problem = failure(Catalog(tmp_path).definition, "order").split("\n", 1)
+    assert first == transcribed("order cannot be loaded")
+    assert "order.yaml" in problem
