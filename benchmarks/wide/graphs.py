@@ -8,6 +8,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import Any, Final
@@ -59,12 +60,20 @@ def _shape_cases(node: MeasuredNode) -> list[_Case]:
     """Return cases whose baseline is a loop with one expression for each step or item."""
     write: Step = ("graphs.length", {"value": "a"})
     cache: Step = ("cache", {"cache_op": "set", "cache_key": "k{{ item }}", "ttl": "1m"})
+    group: Step = ("for_each", {"items": "{{ [input] }}"})
+    each: Step = ("for_each", {"items": "{{ item }}"})
+    identify: Step = ("expression", {"expression": "item.id + length(loop.outer.item)"})
+    store: Step = ("variable", {"var_name": "rows", "var_op": "set"})
+    each_stored: Step = ("for_each", {"items": "{{ variables.rows }}"})
+    look_up: Step = ("expression", {"expression": "variables.rows[index].id"})
     cases: list[tuple[str, int, Definition | _Sized[Definition]]] = [
         ("Chain of 100 pure Python steps", 100, lambda n: chain(ONE, *[("graphs.add_one", {})] * n)),
         ("Chain of 1,000 Python steps", 1_000, lambda n: chain(*[write] * n)),
         ("Chain of 2,000 expressions", 2_000, sums),
         ("2,000 parallel expressions", 2_000, partial(fan, ADD)),
         ("1,000 parallel Python steps", 1_000, partial(fan, write)),
+        ("Inner loop over a group of 4,000 rows", 4_000, chain(_ROWS, group, each, identify)),
+        ("Loop that reads a variable with 4,000 rows", 4_000, chain(_ROWS, store, each_stored, look_up)),
         ("1,000 sub-workflows", 1_000, loop(("sub_workflow", {"workflow_id": "child"}))),
         ("2,000 `delay` steps", 2_000, loop(("delay", {"duration": "1ms"}))),
         ("2,000 `log` steps", 2_000, loop(("log", {"message": "item {{ item }}"}))),
@@ -152,7 +161,8 @@ async def rows() -> AsyncIterator[Row]:
         for case, size, workflow, baseline, plain in [*_shape_cases(node), *service_cases, *_value_cases()]:
             tenth_s, seconds = [await _run_s(node, workflow, each) for each in (size // 10, size)]
             interface = "Code" if isinstance(workflow, str) else "Graph"
-            yield Row(case, interface, seconds, baseline, await cpu_s(plain(size), 2), None, tenth_s)
+            row = Row(case, interface, seconds, baseline, await cpu_s(plain(size), 2), None, tenth_s)
+            yield replace(row, growth_max=25) if "variable" in case else row  # See shared-state.md.
         # An input of this size is still sent with each task.
         bare_s, seconds = [
             await cpu_s(partial(node.run, "loop", items(500) | {"rows": make_rows(count=size)}))

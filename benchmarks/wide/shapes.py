@@ -10,13 +10,18 @@ type Definition = dict[str, Any]
 
 ONE: Final[Step] = ("number", {"value": 1})
 ADD: Final[Step] = ("expression", {"expression": "input + 1"})
+_BODY_PORTS: Final = {"for_each": {"sourceHandle": "item"}, "while_loop": {"sourceHandle": "body"}}
 
 
 def _definition(steps: list[Step], edges: list[tuple[int, int]]) -> Definition:
+    """Return the definition, in which the successor of a loop is its body."""
     return {
         "language": 2,
         "nodes": [{"id": f"s{n}", "type": kind, "data": data} for n, (kind, data) in enumerate(steps)],
-        "edges": [{"source": f"s{source}", "target": f"s{target}"} for source, target in edges],
+        "edges": [
+            {"source": f"s{source}", "target": f"s{target}"} | _BODY_PORTS.get(steps[source][0], {})
+            for source, target in edges
+        ],
     }
 
 
@@ -37,9 +42,7 @@ def fan(step: Step, width: int) -> Definition:
 
 def loop(step: Step, kind: str = "for_each", **data: Any) -> Definition:
     """Return a loop around a step, by default over `inputs.items`."""
-    definition = chain((kind, data or {"items": "{{ inputs.items }}", "max_concurrency": 50}), step)
-    definition["edges"][0]["sourceHandle"] = "item" if kind == "for_each" else "body"
-    return definition
+    return chain((kind, data or {"items": "{{ inputs.items }}", "max_concurrency": 50}), step)
 
 
 def items(count: int) -> dict[str, Any]:
