@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -135,6 +137,13 @@ def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:
             files.other_problems.append(f"{file.path}: {other.path} has the same name; rename one of them")
     _read_rules(files, project.root / RULES_FILE)
     return files
+
+
+def read_with_relative_paths(project: Project) -> ProjectFiles:
+    """Read a project, so that its problems name files relative to the current directory."""
+    with suppress(OSError):  # The current directory may have been deleted.
+        project = Project(Path(os.path.relpath(project.root)))
+    return read_project(project, {})
 
 
 def _read_resources[T](

@@ -7,7 +7,7 @@ import os
 import re
 import sys
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -112,6 +112,20 @@ def module_name(root: Path, path: Path) -> str:
     if parts[0] in _ALWAYS_AVAILABLE:
         raise StepsInvalid(f"{path}:1: rename {parts[0]}, because Python already has a module of that name")
     return ".".join(parts).removesuffix(".__init__")
+
+
+def missing_local_module(root: Path, files: Mapping[str, bytes], folder: str) -> Path | None:
+    """Return the first file that `files` import from a folder of Python code below `root`, and that does not exist."""
+    if not any((root / folder).rglob("*.py")):  # The name is that of a library.
+        return None
+    for name, content in files.items():
+        imports = _imported_modules(PurePosixPath(name).parent.parts, content) if name.endswith(".py") else ()
+        for module, _ in imports:
+            paths = (root.joinpath(*module[:size]) for size in range(2, len(module) + 1))
+            path = next((each for each in paths if not each.is_dir()), None) if module[0] == folder else None
+            if path is not None and not path.with_suffix(".py").exists():
+                return path.with_suffix(".py")
+    return None
 
 
 def _imported_modules(package: Sequence[str], content: bytes) -> Iterator[tuple[Sequence[str], bool]]:

@@ -30,7 +30,7 @@ from cli.integrations.package_upload import resolve_and_add
 from cli.project.dependencies import Dependencies, read_dependencies, without_index_credentials
 from cli.project.layout import Project, source_files
 from cli.project.project_sources import project_sources, workflow_modules
-from cli.project.python_files import SourceFiles, StepsInvalid, module_name
+from cli.project.python_files import SourceFiles, StepsInvalid, missing_local_module, module_name
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
 from node.language.packages.descriptions import PackageDescription
 from node.supervision.helper_process import INHERITED_VARIABLES
@@ -136,8 +136,19 @@ def describe(steps: CodePackage, version: str) -> PackageDescription:
     found = _import_in_subprocess(steps, local_libraries(steps))
     if "problems" in found:
         is_file_missing = any("FileNotFoundError" in each for each in found["problems"])
-        raise StepsInvalid(*found["problems"], *steps.omissions * is_file_missing)
+        problems = [_with_missing_file(steps, each) for each in found["problems"]]
+        raise StepsInvalid(*problems, *steps.omissions * is_file_missing)
     return msgspec.convert({**found, "name": steps.package, "version": version}, PackageDescription)
+
+
+def _with_missing_file(steps: CodePackage, problem: str) -> str:
+    """Name the missing file of a local import. Python reports its whole folder as missing, since none is packaged."""
+    found = re.search(rf"No module named '(\w+)'; {re.escape(steps.dependencies.advice)}", problem)
+    if not found or not (path := missing_local_module(steps.root, steps.files, found[1])):
+        return problem
+    return problem.replace(
+        found[0], f"No module named {module_name(steps.root, path)!r}; {path} does not exist"
+    )
 
 
 def local_libraries(steps: CodePackage) -> str:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from itertools import batched, groupby
-from pathlib import Path
 from typing import Final
 
 from cli.common import exits
-from cli.project.files import ProjectFiles, read_project
+from cli.project.files import ProjectFiles, read_with_relative_paths
 from cli.project.layout import Project
 from cli.project.plan import plan_project
 from cli.ui.text import one_line
@@ -23,6 +20,7 @@ from thaiyyal.client import ApiError, Client
 
 registrations_max: Final = 32
 """The most workflows that are registered at the same time."""
+CODE_NOT_DEPLOYED: Final = "No edit to any Python file is deployed until the error in the code is fixed."
 
 
 class ProblemLine(str):
@@ -40,7 +38,7 @@ async def sync_project(
     Pass the same `registered` each time, so that unchanged definitions are not downloaded again.
     Raises `ClientError` if the node cannot be used.
     """
-    return await sync_files(client, await asyncio.to_thread(_read, project), registered)
+    return await sync_files(client, await asyncio.to_thread(read_with_relative_paths, project), registered)
 
 
 async def sync_files(
@@ -83,6 +81,7 @@ async def sync_files(
             changes[first:] = sorted(changes[first:], key=lambda line: line.partition("@")[0])
     await applier.record_owner(plan)
     problems += applier.failures
+    problems += [CODE_NOT_DEPLOYED] if files.has_invalid_steps and files.is_project else []
     problems += [describe_missing_secret(*each) for each in plan.missing_secrets.items()]
     return [*changes, *(ProblemLine(one_line(each)) for each in problems)]
 
@@ -97,12 +96,6 @@ def _concurrent_batches(items: Iterable[PlanItem]) -> Iterator[tuple[PlanItem, .
 
     for are_independent, group in groupby(items, is_independent):
         yield from batched(group, registrations_max if are_independent else 1, strict=False)
-
-
-def _read(project: Project) -> ProjectFiles:
-    with suppress(OSError):  # The current directory may have been deleted.
-        project = Project(Path(os.path.relpath(project.root)))
-    return read_project(project, {})
 
 
 def _obstacles(item: PlanItem) -> list[str]:

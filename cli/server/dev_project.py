@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shlex
 import time
 import tomllib
@@ -14,13 +15,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.common import exits
+from cli.project.files import read_with_relative_paths
 from cli.project.layout import Project, source_files
 from cli.project.master_key import create_master_key, has_node_data
 from cli.project.project_sources import workflow_folder_files
 from cli.project.python_files import StepsInvalid
 from cli.project.scripts import read_scripts, script_packages
 from cli.project.steps_package import CodePackage, read_steps
-from cli.project.sync import ProblemLine, sync_files, sync_project
+from cli.project.sync import CODE_NOT_DEPLOYED, ProblemLine, sync_files, sync_project
 from cli.server.config_file import ConfigInvalid
 from cli.server.dev_cluster import DevCluster
 from cli.server.dev_options import Values, project_values
@@ -46,6 +48,10 @@ _REMOVALS: Final = {
     "calendars": "schedules calendars delete {name}",
 }
 """The command that removes a deleted file's resource from the node, by folder."""
+
+live_lines_max: Final = 5
+"""The most new versions that get a line each. More are summarized, so that errors stay on the screen."""
+_LIVE_LINE: Final = re.compile(r"(\S+@\d+) is live")
 
 _FileStates = dict[Path, tuple[int, ...]]
 
@@ -98,7 +104,7 @@ class FileWatcher(ABC):
             lines = errors = [f"Cannot register the files, and will try again: {error}"]
         except Exception as error:  # No content of a file may stop the node.
             lines = errors = [f"Cannot register the files, and will try again: {error!r}"]
-        for line in dict.fromkeys(lines):
+        for line in dict.fromkeys(_summarized(lines)):
             if line not in self._errors:
                 self._report(line)
         self._errors, self._retry_at = errors, time.monotonic() + RETRY_S
@@ -128,6 +134,8 @@ class FileWatcher(ABC):
     def _note_changes(self, before: _FileStates) -> None:
         saved = tuple(f"{self._name(path)}:" for path, now in self._synced.items() if now != before.get(path))
         self._errors = [line for line in self._errors if not line.startswith(saved)]
+        if CODE_NOT_DEPLOYED in self._errors and any(name.endswith(".py:") for name in saved):
+            self._errors = []  # Show again why this edit has no effect.
 
     def _find_code_files(self, previous: list[Path]) -> list[Path]:
         """Return the files of the code, its data and its dependencies, or `previous` if the code cannot be read."""
@@ -168,10 +176,28 @@ class ProjectWatcher(FileWatcher):
         self._project = project
         super().__init__(client, report)
         self._removals = self._find_removals({}, {})
+        self._deleted: dict[Path, str] = {}  # The removals that have not been advised yet.
         self._settings = settings
 
     async def _apply(self) -> list[str]:
+        await self._advise_removals()
         return await sync_project(self._client, self._project, self._registered)
+
+    async def _advise_removals(self) -> None:
+        """Say how to remove the resource of each deleted file, unless another file or a function still declares it."""
+        if not self._deleted:
+            return
+        files = await asyncio.to_thread(read_with_relative_paths, self._project)
+        if files.has_invalid_steps:  # The IDs of the code workflows are unknown until the code is fixed.
+            return
+        declared = {_REMOVALS["workflows"].format(name=shlex.quote(id)) for id in files.workflows.files}
+        declared.update(self._removals.values())
+        deleted, self._deleted = self._deleted, {}
+        for path, command in deleted.items():
+            if path not in self._synced and command not in declared:
+                self._report(
+                    f"{self._name(path)} was deleted. To remove it from the node: thaiyyal-node {command}"
+                )
 
     def _paths(self) -> Iterable[Path]:
         project = self._project
@@ -186,11 +212,7 @@ class ProjectWatcher(FileWatcher):
         super()._note_changes(before)
         project = self._project
         removals, self._removals = self._removals, self._find_removals(self._removals, before)
-        for path, command in removals.items():
-            if path not in self._synced and command not in self._removals.values():
-                self._report(
-                    f"{self._name(path)} was deleted. To remove it from the node: thaiyyal-node {command}"
-                )
+        self._deleted |= {path: command for path, command in removals.items() if path not in self._synced}
         if before.get(project.config) != self._synced.get(project.config):
             self._check_settings()
 
@@ -298,6 +320,15 @@ class ProjectCluster(DevCluster):
         if os.environ.get("THAIYYAL_NODE"):
             note("THAIYYAL_NODE is set. Unset it, or your commands will go to that node instead of this one.")
         _print_line("Watching workflows/ and steps/ for changes")
+
+
+def _summarized(lines: list[str]) -> list[str]:
+    """Replace the lines about many new versions with one, in the place of the first."""
+    versions = {line: found[1] for line in lines if (found := _LIVE_LINE.fullmatch(line))}
+    if len(versions) <= live_lines_max:
+        return lines
+    summary = f"{len(versions)} new versions are live: {abbreviate_list(versions.values())}"
+    return list(dict.fromkeys(summary if line in versions else line for line in lines))
 
 
 def _print_console_link(address: str) -> None:

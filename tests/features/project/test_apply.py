@@ -14,7 +14,7 @@ import pytest
 
 from cli.project.layout import Project
 from cli.project.steps_package import build_wheel, read_steps
-from cli.project.sync import ProblemLine, sync_project
+from cli.project.sync import CODE_NOT_DEPLOYED, ProblemLine, sync_project
 from cli.workflows.registered_definitions import RegisteredDefinitions
 from tests.support.nodes.embedded_node import Tenant
 from thaiyyal.client import Client
@@ -253,7 +253,7 @@ async def test_sync_names_a_problem_and_applies_the_other_files(
     async with tenant.async_client() as client:
         await sync_project(client, project)
         write(files | {"workflows/second.json": ORDER | {"workflow_id": "refund"}})
-        change, problem = await sync_project(client, project)
+        change, problem = [line for line in await sync_project(client, project) if line != CODE_NOT_DEPLOYED]
     assert (change, problem.startswith(place)) == ("refund@1 is live", True)
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from cli.project import local_validation, steps_package
 from cli.project.layout import Project
-from cli.project.sync import ProblemLine, sync_project
+from cli.project.sync import CODE_NOT_DEPLOYED, ProblemLine, sync_project
 from cli.workflows.registered_definitions import RegisteredDefinitions
 from tests.features.integrations.connections.rig import echoing, key_file
 from tests.features.project.test_apply import write
@@ -171,8 +171,9 @@ async def test_a_broken_step_is_reported_and_the_last_good_version_runs(
             ("steps/_rates.py", "import jsonschema", 1),  # The node has it, but deployed code does not.
         ):
             write({name: content})
-            [problem] = await sync_project(client, project)
+            problem, consequence = await sync_project(client, project)
             assert isinstance(problem, ProblemLine)
+            assert consequence == CODE_NOT_DEPLOYED
             assert problem.startswith(f"{name}:{line}: ")
         assert (await client.run(workflow_id="tax")).final_output == 10
         write({"steps/_rates.py": "RATE = 1"})

@@ -15,13 +15,14 @@ from cli.common.options import node_option
 from cli.project.dev_lock import dev_lock
 from cli.project.layout import Project
 from cli.project.master_key import create_state_folder
-from cli.project.sync import ProblemLine
+from cli.project.sync import CODE_NOT_DEPLOYED, ProblemLine
 from cli.server import dev_project
 from cli.server.commands import dev
 from cli.server.dev_cluster import DevCluster, create_dev_nodes
 from cli.server.dev_options import EXCLUDED
 from cli.server.dev_project import ProjectWatcher
 from cli.server.start_options import start_settings
+from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal.client import Client, Unreachable
 
@@ -247,6 +248,46 @@ async def test_deleting_a_workflow_is_advised_only_if_its_id_has_no_file(
     new.unlink()
     await watched.settle()
     assert [line.rpartition(": ")[2] for line in watched.printed] == ["thaiyyal-node workflows delete order"]
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+async def test_deleting_a_workflow_is_not_advised_if_a_function_declares_its_id(
+    project: Project, watched: Watched, is_broken: bool
+) -> None:
+    code = "from thaiyyal import workflow\n@workflow('a')\nasync def a(ctx) -> int:\n    return 1\n"
+    (project.workflows / "b.json").write_text("1")
+    (project.workflows / "flow.py").write_text(code + "(" * is_broken)
+    await watched.settle()
+    for name in ("a.json", "b.json"):
+        (project.workflows / name).unlink()
+    await watched.settle()
+    (project.workflows / "flow.py").write_text(code)
+    await watched.settle()
+    assert [line.rpartition(": ")[2] for line in watched.printed] == ["thaiyyal-node workflows delete b"]
+
+
+async def test_many_new_versions_are_reported_in_one_line(watched: Watched) -> None:
+    few = ["steps p==1: added", "a@2 is live", "b@2 is live"]
+    watched.result = few
+    await watched.watcher.sync()
+    watched.result = [few[0], *(f"w{n}@2 is live" for n in range(100)), ProblemLine("x.json: wrong")]
+    await watched.watcher.sync()
+    assert watched.printed == [*few, few[0], transcribed("100 "), "x.json: wrong"]
+
+
+async def test_an_error_in_the_code_is_repeated_when_another_python_file_is_saved(
+    project: Project, watched: Watched
+) -> None:
+    problems: list[str] = [ProblemLine("steps/a.py:1: SyntaxError"), ProblemLine(CODE_NOT_DEPLOYED)]
+    watched.result = problems
+    await watched.watcher.sync()
+    (project.workflows / "a.json").write_text("22")
+    await watched.settle()
+    assert watched.printed == problems
+    project.steps.mkdir()
+    (project.steps / "b.py").touch()
+    await watched.settle()
+    assert watched.printed == problems * 2
 
 
 @pytest.mark.parametrize("other", ["", "is-set-0123"])
