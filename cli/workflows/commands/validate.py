@@ -1,7 +1,7 @@
 """Check workflow files, and list each problem with its line.
 
 A file is JSON, YAML, or Python with `@workflow` functions. Without a file, all workflows of the current project are
-checked.
+checked, and so are their IDs.
 
 No workflow is run, and no node is needed. The steps of the bundled integrations are known, and so are the Python steps
 of the current project. With --cluster, a node also checks whether it could run the workflows now. The exit status is 1
@@ -72,26 +72,33 @@ def command(
         raise click.UsageError(
             "--load cannot be combined with --cluster, which uses the modules that the nodes have loaded"
         )
-    is_single, files = len(files) == 1, files or _project_workflows()
+    is_single, is_project, files = len(files) == 1, not files, files or _project_workflows()
+    conflicts = _project_problems(files) if is_project else {}
+    files = tuple(dict.fromkeys((*files, *conflicts)))
     check = partial(_validate_on_cluster, addresses) if cluster else _local_validator(modules)
     reports: list[dict[str, Any]] = []
     for file in files:
-        if file.endswith(".py"):
-            found = _python_reports(file, modules, cluster=cluster)
-            reports += found
-            for report in () if as_json else found:
-                _show(report, is_workflow=True)
-            continue
+        found: list[dict[str, Any]] = []
+        is_workflow, errors = True, conflicts.get(file, [])
         try:
-            source = read_workflow_file(file)
+            if file.endswith(".py"):
+                found = _python_reports(file, modules, cluster=cluster)
+            elif not (errors and os.path.isdir(file)):
+                source = read_workflow_file(file)
+                found, is_workflow = (
+                    [_with_locations(file, source, check(source.json))],
+                    "nodes" in source.value,
+                )
         except InvalidDocumentFile as error:
-            reports.append(_unreadable_file_report(file, error))
-            if not as_json:
-                out_console().print(error.message)
+            errors = [error]
+        if errors and all(report["valid"] for report in found):
+            reports += [_unreadable_file_report(file, error) for error in errors]
+            for each in () if as_json else errors:
+                out_console().print(each.message)
             continue
-        reports.append(_with_locations(file, source, check(source.json)))
-        if not as_json:
-            _show(reports[-1], is_workflow="nodes" in source.value)
+        reports += found
+        for report in () if as_json else found:
+            _show(report, is_workflow=is_workflow)
     if as_json:
         print_json(reports[0] if is_single and len(reports) == 1 else reports)
     wrong = len({report["file"] for report in reports if not report.get("runs", report["valid"])})
@@ -120,6 +127,27 @@ def _project_workflows() -> tuple[str, ...]:
     raise click.UsageError(
         "name a workflow file, or run this command in a project that has files in workflows/"
     )
+
+
+def _project_problems(files: tuple[str, ...]) -> dict[str, list[InvalidDocumentFile]]:
+    """Return the problems that `plan` finds in the project's workflows/, such as duplicate IDs, by file.
+
+    A problem that does not start with one of `files` is listed under the folder.
+    """
+    from cli.project.files import read_with_relative_paths
+
+    project = find_project()
+    assert project is not None
+    folder = read_with_relative_paths(project).workflows
+    names = {str(folder.path / os.path.relpath(file, project.workflows)): file for file in files}
+    problems: dict[str, list[InvalidDocumentFile]] = {}
+    for text in folder.problems:
+        name = max((name for name in names if text.startswith(name)), key=len, default=str(folder.path))
+        file, place = names.get(name, name), None
+        if found := re.fullmatch(rf"{re.escape(name)}(?::(\d+)(?::(\d+))?)?: (.*)", text, re.DOTALL):
+            text, place = found[3], TextPosition(int(found[1]), int(found[2] or 1)) if found[1] else None
+        problems.setdefault(file, []).append(InvalidDocumentFile(file, text, place))
+    return problems
 
 
 def _python_reports(file: str, modules: tuple[str, ...], *, cluster: bool) -> list[dict[str, Any]]:

@@ -56,6 +56,41 @@ async def test_validate_without_a_file_checks_the_project(
     assert (await command("validate")).status == 1
 
 
+@pytest.mark.parametrize("folder", [".", "workflows"])
+@pytest.mark.parametrize(
+    ("name", "id", "blamed"),
+    [
+        ("order2.json", "shop-order", "order.json"),
+        ("other.json", "shop-fulfilment", "fulfilment.py"),
+        ("a copy.json", None, "a copy.json"),
+        ("b.json.txt", "b", "workflows"),
+    ],
+)
+async def test_validate_refuses_the_workflow_files_that_plan_refuses(
+    command: Command, monkeypatch: pytest.MonkeyPatch, folder: str, name: str, id: str | None, blamed: str
+) -> None:
+    await command("init", "shop")
+    definition = {"language": 2, "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}
+    Path("shop/workflows", name).write_text(json.dumps(definition | ({"workflow_id": id} if id else {})))
+    monkeypatch.chdir(Path("shop", folder))
+    result = await command("validate", "--json")
+    invalid = [Path(each["file"]).name for each in json.loads(result.out) if not each["valid"]]
+    assert (result.status, invalid) == (1, [blamed])
+
+
+@pytest.mark.parametrize(("other", "has_advice"), [("r.py", False), ("settings.conf", True)])
+async def test_a_missing_module_in_a_local_folder_is_not_mistaken_for_a_library(
+    command: Command, monkeypatch: pytest.MonkeyPatch, other: str, has_advice: bool
+) -> None:
+    await command("init", "shop")
+    monkeypatch.chdir("shop")
+    Path("lib").mkdir()
+    Path("lib", other).touch()
+    Path("steps/rates.py").write_text("from lib.q import RATE")
+    [problem] = read_project(Project(Path()), {}).problems
+    assert ("requirements.txt" in problem, "lib/q.py" in problem) == (has_advice, not has_advice)
+
+
 async def test_the_test_command_in_the_readme_passes(command: Command) -> None:
     await command("init", "shop")
 
