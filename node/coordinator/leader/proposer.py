@@ -270,9 +270,7 @@ class Proposer:
         commands_max = settings.entry_commands_max
         if len(self._inbox) > SLICE_UNITS and self.loop_share.is_shared:
             commands_max = min(commands_max, self.loop_share.slice_units)
-        elif (
-            in_flight_max == 1 and not self.way_s
-        ):  # With slow commits, smaller batches would cost throughput.
+        elif in_flight_max == 1 and not self.way_s:  # A limit would cost throughput if commits were slow.
             commands_max = min(commands_max, settings.quick_commands_max)
         if self.way_s > settings.quick_commit_s:
             in_flight_max = self._far_window(commands_max)
