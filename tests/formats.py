@@ -482,6 +482,8 @@ ELSEWHERE: Final = {
     "node.features.audit.storage.removals.SegmentVersion",  # Exists only in memory.
     "node.coordinator.state.executions.outline._WithoutHistory",  # They decode the rows of their base classes.
     "node.coordinator.state.executions.outline._CountedCalls",
+    "node.coordinator.state.executions.sliced_decoding._SplitExecution",
+    "node.coordinator.state.executions.sliced_decoding._SplitCalls",
     "node.features.debugging.recordings.process.messages.JobPayloadChunk",
     "node.features.debugging.recordings.process.messages.JobDataResponse",
     "node.features.debugging.recordings.source.RecordingSource",

@@ -220,7 +220,8 @@ async def test_reading_a_late_page_of_a_history_yields_to_the_event_loop(tmp_pat
         while not reading.done():
             await asyncio.sleep(0)
             turns += 1
-        assert (reading.result(), turns > count) == ([], True)
+        entries = len(rig.engine.replica.state.executions[view.id].journal)
+        assert (reading.result(), turns > entries) == ([], True)
 
 
 async def test_history_and_the_event_stream_match_without_gaps(tmp_path):

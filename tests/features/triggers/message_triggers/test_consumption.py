@@ -43,7 +43,7 @@ async def test_many_messages_share_an_entry_and_backlogs_take_turns(tmp_path):
         for name in w.servers.topic:
             w.servers.append(*map(str, range(100)), partition=name)
         assert len(await w.started()) == 800
-        assert len(w.cluster.entries) - before == 8
+        assert len(w.cluster.entries) - before <= 16, "each batch of 100 starts has at most two slices"
 
 
 @virtual
