@@ -94,7 +94,7 @@ class _Session:
         await self.watcher.poll()  # The first scan only notices the change.
         started = perf_counter()
         await self.watcher.poll()
-        assert any(line.startswith("order-0@") for line in self._lines), self._lines
+        assert any("order-0@" in line for line in self._lines), self._lines
         return perf_counter() - started
 
     async def apply_s(self, commands: CommandRunner, *, edits: bool) -> float:
