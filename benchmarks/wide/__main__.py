@@ -38,7 +38,7 @@ def summary(rows: list[Row]) -> str:
     stalls = [row for row in rows if row.case.startswith("Longest stall")]
     shown = [row for row in rows if row not in stalls and (row.target is not None or not row.is_met)]
     lines = [
-        f"These are the cases with a target, out of {len(rows)} in one run at commit {machine()['commit']}.",
+        f"These cases have a target or a growth above 13, out of {len(rows)} in one run at commit {machine()['commit']}.",
         "",
         "| Case | Interface | Baseline | Ratio | Target | Growth |",
         "| --- " * 6 + "|",
