@@ -37,8 +37,9 @@ def summary(rows: list[Row]) -> str:
     """Return Markdown with the rows that have a target or grow too fast. Only the longest stall is shown."""
     stalls = [row for row in rows if row.case.startswith("Longest stall")]
     shown = [row for row in rows if row not in stalls and (row.target is not None or not row.is_met)]
+    commit = machine()["commit"]
     lines = [
-        f"These cases have a target or a growth above 13, out of {len(rows)} in one run at commit {machine()['commit']}.",
+        f"These cases have a target or a growth above 13, out of {len(rows)} in one run at commit {commit}.",
         "",
         "| Case | Interface | Baseline | Ratio | Target | Growth |",
         "| --- " * 6 + "|",
