@@ -364,12 +364,16 @@ def test_a_webhook_responds_with_the_result_in_its_content_type(
     assert send(to.url, sent, {"Content-Type": kind})[:3] == answer
 
 
-def test_a_large_result_is_returned_inline_and_an_oversized_one_gives_202(cluster: Cluster) -> None:
+def test_a_large_result_is_returned_inline_and_an_oversized_one_gives_202(
+    cluster: Cluster, monkeypatch
+) -> None:
     """A payload reference would be useless, because a sender cannot fetch the value."""
     to, kind = hook(cluster, answer=True), {"Content-Type": "application/pdf"}
-    file = b"%PDF" + bytes(3 * 1024 * 1024)
+    file = b"%PDF" + bytes(4 * 1024 * 1024)
     assert send(to.url, file, kind)[:3] == (200, "application/pdf", file)
-    answer = send(to.url, file + bytes(1024 * 1024), kind)
+    # A delivery is too small to reach the real limit.
+    monkeypatch.setattr("node.cluster.payloads.engine.RESULTS_INLINE_MAX", len(file))
+    answer = send(to.url, file + b"more", kind)
     assert (answer.status, answer.json()["repeated"]) == (202, False)
 
 
